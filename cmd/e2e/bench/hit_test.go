@@ -46,6 +46,7 @@ func (b *bench) small(t *testing.T) {
 		{".mod", "", ".mod"},
 		{"list", "", "/@v/list"},
 		{"lookup", "sumdb/" + database + "/lookup", ""},
+		{"latest", "sumdb/" + database, "/latest"},
 		{"tile", "sumdb/" + database + "/tile", ""},
 	} {
 		paths, err := b.paths(kind.dir, kind.suffix)

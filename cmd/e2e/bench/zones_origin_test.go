@@ -116,13 +116,16 @@ func newOrigin(t *testing.T, p project) *origin {
 	return o
 }
 
-func (o *origin) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	task.Sleep(r.Context(), upstreamRoundTrip)
-	if o.size(r.URL.Path) > 0 {
-		http.ServeFile(w, r, filepath.Join(o.files, r.URL.Path))
-		return
-	}
-	o.generated.ServeHTTP(w, r)
+// handler serves the origin to a client that is roundTrip away.
+func (o *origin) handler(roundTrip time.Duration) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		task.Sleep(r.Context(), roundTrip)
+		if o.size(r.URL.Path) > 0 {
+			http.ServeFile(w, r, filepath.Join(o.files, r.URL.Path))
+			return
+		}
+		o.generated.ServeHTTP(w, r)
+	})
 }
 
 // size returns the size of the real module file at a URL path, or 0.

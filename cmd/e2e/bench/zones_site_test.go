@@ -3,6 +3,7 @@
 package bench
 
 import (
+	"cmp"
 	"fmt"
 	"net"
 	"net/http"
@@ -28,8 +29,18 @@ type layout struct {
 	nodes                    int
 	zones, robin, own, async bool
 	slowDisk                 bool    // each fsync of a node takes slowFsync longer
+	quota                    bool    // the client and each node have one simulated core; see quotaFactor
+	bin                      string  // replaces the binary under test
 	baseline                 string  // name of the layout that it is compared with
 	limit                    float64 // target for the ratio to the baseline; 0 means none
+}
+
+// slowdown returns the factor by which the layout's time is stretched.
+func (l layout) slowdown() time.Duration {
+	if l.quota {
+		return quotaFactor
+	}
+	return 1
 }
 
 // coldSite is a layout with empty nodes. The go command reaches them through a recording proxy.
@@ -37,20 +48,30 @@ type coldSite struct {
 	*harness.Company
 	layout
 	origin          *origin
+	goBin           string
 	upstream, front *recorder
 	targets         []string // addresses to which front sends requests in turn
 }
 
 // launchSite starts the nodes of a layout. The caller must then call waitReady.
 func (b *bench) launchSite(t *testing.T, l layout, o *origin) *coldSite {
-	s := &coldSite{Company: harness.NewCompany(t, l.nodes), layout: l, origin: o, upstream: newRecorder(t, "upstream", o)}
-	s.Bin = b.bin
+	distant := o.handler(l.slowdown() * upstreamRoundTrip)
+	s := &coldSite{Company: harness.NewCompany(t, l.nodes), layout: l, origin: o, goBin: "go"}
+	s.upstream = newRecorder(t, "upstream", distant)
+
+	s.Bin = cmp.Or(l.bin, b.bin)
 	if l.slowDisk {
 		s.Bin = harness.WithSlowDisk(t, s.Bin, slowFsync)
 	}
+	if l.quota {
+		s.goBin = withCPUQuota(t, s.goBin)
+		for _, n := range s.Nodes {
+			n.Bin = withCPUQuota(t, s.Bin)
+		}
+	}
 
 	private := fmt.Sprintf("private: [{match: %s, upstream: %q, read: anyone}]\n",
-		harness.CompanyHost, newRecorder(t, "private", o).URL)
+		harness.CompanyHost, newRecorder(t, "private", distant).URL)
 	s.Source = []string{"--upstream", s.upstream.URL, "--config", s.Write("modmirror.yaml", private),
 		"--sumdb", o.db.Key() + " " + s.upstream.URL + "/sumdb/" + o.db.Name()}
 	s.Source = append(s.Source, strings.Fields(os.Getenv("ZONES_FLAGS"))...)
@@ -86,8 +107,9 @@ func (s *coldSite) connect() {
 
 		if s.zones {
 			n.Extra = append(n.Extra, "--zone", "zone-"+n.Name)
-			network.Set("peer", n.Name, faultproxy.Link{Latency: zoneRoundTrip / 2})
-			network.Set(n.Name, "peer", faultproxy.Link{Latency: zoneRoundTrip / 2})
+			link := faultproxy.Link{Latency: s.slowdown() * zoneRoundTrip / 2}
+			network.Set("peer", n.Name, link)
+			network.Set(n.Name, "peer", link)
 		}
 	}
 }
@@ -130,7 +152,7 @@ func (s *coldSite) waitReady() {
 // runGo runs the go command with an empty module cache, in a directory with the given files.
 func (s *coldSite) runGo(args string, files map[string]string) coldRun {
 	dir := s.T.TempDir()
-	cmd := exec.CommandContext(s.T.Context(), "go", strings.Fields(args)...)
+	cmd := exec.CommandContext(s.T.Context(), s.goBin, strings.Fields(args)...)
 	cmd.Dir = filepath.Join(dir, "app")
 	writeFiles(s.T, cmd.Dir, files)
 
@@ -142,18 +164,31 @@ func (s *coldSite) runGo(args string, files map[string]string) coldRun {
 	}
 
 	s.upstream.take()
-	start := time.Now()
+	cpuBefore, start := s.cpuTime(), time.Now()
 	if out, err := cmd.CombinedOutput(); err != nil {
 		s.T.Fatalf("%s: go %s: %v\n%s", s.name, args, err, lastLines(string(out), 8))
 	}
-	run := coldRun{start: start, took: time.Since(start), client: s.front.take()}
+	run := coldRun{start: start, took: time.Since(start) / s.slowdown(), client: s.front.take()}
 
 	// Prefetches can outlast the command.
 	for more := s.upstream.take(); len(more) > 0; more = s.upstream.take() {
 		run.upstream = append(run.upstream, more...)
-		time.Sleep(2 * zoneRoundTrip)
+		time.Sleep(2 * s.slowdown() * zoneRoundTrip)
 	}
+	run.cpu = s.cpuTime() - cpuBefore
 	return run
+}
+
+// cpuTime returns the CPU time that the nodes have used.
+func (s *coldSite) cpuTime() time.Duration {
+	var pids []int
+	for _, n := range s.Nodes {
+		pids = append(pids, n.Cmd.Process.Pid)
+	}
+
+	used, err := harness.CPUOf(pids)
+	report(s.T, err)
+	return used
 }
 
 // kill ends the nodes, so that their background work does not slow the next measurement.
@@ -167,6 +202,7 @@ func (s *coldSite) kill() {
 type coldRun struct {
 	start            time.Time
 	took             time.Duration
+	cpu              time.Duration // of all nodes
 	client, upstream []exchange
 }
 

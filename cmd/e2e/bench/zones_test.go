@@ -40,6 +40,10 @@ var layouts = []layout{
 	{name: "robin", nodes: 3, zones: true, robin: true, baseline: "zones", limit: 1.3},
 	{name: "own", nodes: 3, zones: true, own: true, baseline: "lan", limit: 2},
 	{name: "async", nodes: 3, zones: true, async: true, baseline: "lan", limit: 1.1},
+	{name: "core-direct", quota: true},
+	{name: "core-one", nodes: 1, quota: true, baseline: "core-direct", limit: 1.25},
+	{name: "core-lan", nodes: 3, quota: true, baseline: "core-direct"},
+	{name: "core-zones", nodes: 3, zones: true, quota: true, baseline: "core-direct"},
 }
 
 // coldCommand is a go command: a row of the table.
@@ -65,6 +69,7 @@ func getCommand(what string) coldCommand {
 
 // zones measures cold go commands in each layout. ZONES_COMMANDS and ZONES_LAYOUTS select cells by
 // comma-separated names. ZONES_ROOTS replaces zonesRoots, and ZONES_FLAGS adds flags to the nodes.
+// ZONES_COMPARE names other binaries, such as the last release, which take turns in each layout.
 // The requests of each cell's last run are written to traces/ in BENCH_DIR.
 func (b *bench) zones(t *testing.T) {
 	p := b.openProject(t, strings.Split(cmp.Or(os.Getenv("ZONES_ROOTS"), zonesRoots), ",")...)
@@ -80,6 +85,8 @@ func (b *bench) zones(t *testing.T) {
 		t.Logf("this binary has no %s", asyncFlag)
 		columns = slices.DeleteFunc(columns, func(l layout) bool { return l.async })
 	}
+
+	columns = withOtherBinaries(columns, strings.Fields(os.Getenv("ZONES_COMPARE")))
 
 	table := "| s |"
 	for _, l := range columns {
@@ -97,6 +104,23 @@ func (b *bench) zones(t *testing.T) {
 		}
 	}
 	fmt.Printf("\n%s\n\n", table)
+}
+
+// withOtherBinaries adds to each layout with nodes a copy for each of the binaries.
+func withOtherBinaries(columns []layout, binaries []string) (all []layout) {
+	for _, l := range columns {
+		all = append(all, l)
+		if l.nodes == 0 {
+			continue
+		}
+
+		for _, bin := range binaries {
+			other := l
+			other.name, other.bin, other.limit = l.name+"-"+filepath.Base(bin), bin, 0
+			all = append(all, other)
+		}
+	}
+	return all
 }
 
 // selected returns the elements that an environment variable names, or all if it is empty.
@@ -160,7 +184,7 @@ func (b *bench) measureCold(t *testing.T, o *origin, c coldCommand, columns []la
 	return runs
 }
 
-// addColdRows reports the times of a command, its wasted prefetches, and its WAN round trips.
+// addColdRows reports the times of a command, its CPU time, its wasted prefetches, and its WAN round trips.
 func (b *bench) addColdRows(o *origin, c coldCommand, columns []layout, runs map[string][]coldRun) {
 	var wasted harness.Samples
 	for _, l := range columns {
@@ -178,10 +202,14 @@ func (b *bench) addColdRows(o *origin, c coldCommand, columns []layout, runs map
 		}
 		b.add(row)
 
+		var cpu harness.Samples
 		for _, run := range runs[l.name] {
 			wasted = append(wasted, run.wasted(o))
+			cpu = append(cpu, run.cpu.Seconds())
 		}
-		if l.zones && len(runs["lan"]) > 0 {
+		b.add(harness.Row{What: fmt.Sprintf("cold %s, %s, CPU s of the nodes", c.name, l.name), Mirror: cpu})
+
+		if l.zones && !l.quota && len(runs["lan"]) > 0 {
 			fmt.Printf("cold %s, %s, WAN round trips a request:%s\n", c.name, l.name, roundTrips(runs[l.name], runs["lan"]))
 		}
 	}
