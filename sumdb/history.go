@@ -25,6 +25,7 @@ type history struct {
 	*shared
 	verifier        note.Verifier
 	headCache       lru.Cache[string, head]    // results of openHead, by signed note
+	newestOpened    atomic.Pointer[openedNote] // see [history.committed]
 	acknowledged    lru.Cache[tlog.Tree, bool] // forked heads that an operator has acknowledged
 	pending         pendingHeads
 	uncommittedFork atomic.Pointer[artifact.Fork] // fork evidence that could not be committed yet
@@ -57,6 +58,12 @@ type head struct {
 	peersLast bool
 }
 
+// openedNote is a signed note from the catalog, with its head.
+type openedNote struct {
+	msg  []byte
+	head head
+}
+
 // openHead is [parseHead] with a cache.
 func (hist *history) openHead(msg []byte) (head, error) {
 	if h, ok := hist.headCache.Get(string(msg)); ok {
@@ -76,9 +83,24 @@ func (hist *history) openHead(msg []byte) (head, error) {
 	return h, nil
 }
 
-// committed returns the newest committed head, or an error that matches [fs.ErrNotExist].
+// committed returns the newest committed head, or an error that matches [fs.ErrNotExist]. Every
+// lookup calls it, so it avoids the copy of the note that headCache needs as its key.
 func (hist *history) committed(ctx context.Context) (head, error) {
-	return hist.committedBelow(ctx, math.MaxInt64)
+	msg, err := hist.config.Catalog.TreeHead(ctx, hist.name, math.MaxInt64)
+	if err != nil {
+		return head{}, err
+	}
+
+	last := hist.newestOpened.Load()
+	if last == nil || !bytes.Equal(last.msg, msg) {
+		h, err := hist.openHead(msg)
+		if err != nil {
+			return head{}, err
+		}
+		last = &openedNote{msg: msg, head: h}
+		hist.newestOpened.Store(last)
+	}
+	return hist.withLateNote(last.head), nil
 }
 
 // committedBelow returns the newest committed head whose tree is smaller than the given size.

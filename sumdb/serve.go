@@ -141,34 +141,43 @@ func (srv *server) serveSupported(w http.ResponseWriter, r *http.Request, stored
 }
 
 func (srv *server) serveLatest(w http.ResponseWriter, r *http.Request, storedOnly bool) error {
-	ctx, cancel := context.WithTimeout(r.Context(), fetchTimeout)
+	h, err := srv.history.committed(r.Context())
+	if err != nil || !srv.trees.edgeAvailable(r.Context(), h, h, noFetch) {
+		if h, err = srv.findLatest(r.Context(), storedOnly); err != nil {
+			return err
+		}
+	}
+
+	newReply(h.note, typeText, cacheLatest).send(w, r)
+	return nil
+}
+
+// findLatest returns the newest head for which the tiles on the tree's right edge are stored. Failing
+// that, it fetches those tiles for the current head.
+func (srv *server) findLatest(ctx context.Context, storedOnly bool) (head, error) {
+	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
 
 	current, err := srv.currentHead(ctx, storedOnly)
 	if err != nil {
-		return err
+		return head{}, err
 	}
 
-	// Prefer a head for which the tiles on the tree's right edge are available without a fetch.
-	// Failing that, fetch those tiles for the current head.
 	h, err := srv.newestUsable(ctx, current, func(h head) error {
 		if !srv.trees.edgeAvailable(ctx, h, h, noFetch) {
 			return fmt.Errorf("the edge of the tree of %d records %w", h.N, errTileMissing)
 		}
 		return nil
 	})
-	if err != nil {
-		if storedOnly {
-			return missingTileAsNotFound(err)
-		}
-		if !srv.trees.edgeAvailable(ctx, current, current, mayFetch) {
-			return err
-		}
-		h = current
+	switch {
+	case err == nil:
+		return h, nil
+	case storedOnly:
+		return head{}, missingTileAsNotFound(err)
+	case srv.trees.edgeAvailable(ctx, current, current, mayFetch):
+		return current, nil
 	}
-
-	newReply(h.note, typeText, cacheLatest).send(w, r)
-	return nil
+	return head{}, err
 }
 
 func (srv *server) serveLookup(w http.ResponseWriter, r *http.Request, path string, storedOnly bool,

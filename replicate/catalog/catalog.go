@@ -32,6 +32,7 @@ type Reader struct {
 
 	accepted       Databases                         // set by Accept before the first read
 	generation     atomic.Uint64                     // number of times db was replaced
+	writeEpoch     atomic.Uint64                     // see lockForWriting
 	tokenEpoch     atomic.Uint64                     // see TokenChanges
 	retentionEpoch atomic.Uint64                     // see Retention.Epoch
 	namesEpoch     atomic.Uint64                     // see Own.Epoch
@@ -39,6 +40,7 @@ type Reader struct {
 	publicCache    lru.Cache[string, publicVersions] // results of PublicVersions, by module path
 	damage         damageLog
 	verifiedHeads  headCache
+	latestHead     atomic.Pointer[latestHead]
 	divergedErr    atomic.Pointer[error] // see Diverge
 }
 
@@ -114,6 +116,17 @@ func (c *Reader) View(f func(s Tx) error) error {
 	return err
 }
 
+// lockForWriting locks writeMu, and makes writeEpoch odd until unlock is called. So the result of a
+// read that began at an even epoch is current for as long as the epoch stays the same.
+func (c *DB) lockForWriting() (unlock func()) {
+	c.writeMu.Lock()
+	c.writeEpoch.Add(1)
+	return func() {
+		c.writeEpoch.Add(1)
+		c.writeMu.Unlock()
+	}
+}
+
 // ErrNoChange can be returned by the callback of [DB.Update] to roll back a transaction that has
 // nothing to write.
 var ErrNoChange = errors.New("nothing to write")
@@ -121,8 +134,7 @@ var ErrNoChange = errors.New("nothing to write")
 // Update calls f in a write transaction. If f returns an error, the transaction is rolled back.
 // Update returns that error, unless it is [ErrNoChange].
 func (c *DB) Update(f func(s Tx) error) error {
-	c.writeMu.Lock()
-	defer c.writeMu.Unlock()
+	defer c.lockForWriting()()
 	// c.db cannot change while c.writeMu is held, so there is no need to lock c.mu.
 	db := c.db
 	if db == nil {
@@ -160,8 +172,7 @@ func (c *DB) Update(f func(s Tx) error) error {
 
 // Close aborts any snapshots that are being sent, and closes the file.
 func (c *DB) Close() error {
-	c.writeMu.Lock()
-	defer c.writeMu.Unlock()
+	defer c.lockForWriting()()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.db == nil {

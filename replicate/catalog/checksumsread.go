@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"math"
 	"sync"
 
 	"golang.org/x/mod/module"
@@ -29,8 +30,36 @@ func (c *Reader) Record(ctx context.Context, db string, m module.Version) (artif
 
 // TreeHead returns the signed note for the newest committed head of checksum database db that is
 // smaller than the given size. Pass [math.MaxInt64] to get the latest head. If there is none, the
-// error matches [fs.ErrNotExist].
-func (c *Reader) TreeHead(ctx context.Context, db string, below int64) (note []byte, err error) {
+// error matches [fs.ErrNotExist]. The caller must not change the note.
+func (c *Reader) TreeHead(ctx context.Context, db string, below int64) ([]byte, error) {
+	if below != math.MaxInt64 {
+		return c.readTreeHead(ctx, db, below)
+	}
+
+	if err := c.checkReadable(ctx); err != nil {
+		return nil, err
+	}
+	epoch := c.writeEpoch.Load()
+	if last := c.latestHead.Load(); last != nil && last.db == db && last.epoch == epoch {
+		return last.note, nil
+	}
+
+	note, err := c.readTreeHead(ctx, db, below)
+	if isWriting := epoch%2 == 1; err == nil && !isWriting {
+		c.latestHead.Store(&latestHead{db: db, note: note, epoch: epoch})
+	}
+	return note, err
+}
+
+// latestHead is the newest tree head of a database, until the next write begins. It spares each
+// lookup a transaction, which is a fifth of its cost.
+type latestHead struct {
+	db    string
+	note  []byte
+	epoch uint64 // the value of Reader.writeEpoch before the note was read
+}
+
+func (c *Reader) readTreeHead(ctx context.Context, db string, below int64) (note []byte, err error) {
 	err = c.Read(ctx, func(tx Tx) error {
 		if err := tx.Accepts(c.accepted, db); err != nil {
 			return err
@@ -148,9 +177,9 @@ func (c *Reader) Proven(ctx context.Context, manifest artifact.Manifest) error {
 	})
 }
 
-// headCache caches the tree heads whose signatures have been verified. Every lookup reads a head,
-// and verifying it takes ten times as long as the rest of the lookup. A row that is corrupted later
-// no longer matches its cached copy, so it is verified again.
+// headCache caches the tree heads whose signatures have been verified, which takes ten times as long
+// as the rest of a lookup. A row that is corrupted later no longer matches its cached copy, so it is
+// verified again.
 type headCache struct {
 	mu   sync.Mutex
 	rows map[string]string // verified rows of bucketHeads; guarded by mu

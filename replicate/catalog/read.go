@@ -19,11 +19,8 @@ import (
 // done or the catalog has diverged. If the catalog is known to be damaged, it turns
 // [fs.ErrNotExist] into [artifact.ErrDamaged], since the row may have been lost.
 func (c *Reader) Read(ctx context.Context, f func(tx Tx) error) error {
-	if err := ctx.Err(); err != nil {
+	if err := c.checkReadable(ctx); err != nil {
 		return err
-	}
-	if err := c.divergedErr.Load(); err != nil {
-		return *err
 	}
 
 	err := c.View(f)
@@ -32,6 +29,16 @@ func (c *Reader) Read(ctx context.Context, f func(tx Tx) error) error {
 		return fmt.Errorf("%v, but the catalog is damaged, as the log of this node says: %w", err, artifact.ErrDamaged)
 	}
 	return err
+}
+
+func (c *Reader) checkReadable(ctx context.Context) error {
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	if err := c.divergedErr.Load(); err != nil {
+		return *err
+	}
+	return nil
 }
 
 // query is [Reader.Read] for a function that returns a value.

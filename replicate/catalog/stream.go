@@ -118,8 +118,7 @@ func (c *DB) Replace(path string) error {
 
 // swap waits for all readers, installs db, and returns the database that the caller must close.
 func (c *DB) swap(db *bbolt.DB) (old *bbolt.DB, err error) {
-	c.writeMu.Lock()
-	defer c.writeMu.Unlock()
+	defer c.lockForWriting()()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.db == nil {
