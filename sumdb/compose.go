@@ -119,12 +119,11 @@ func (srv *server) composePending(ctx context.Context, m module.Version, record 
 	if storedOnly {
 		mode = noFetch
 	}
-	r, err := srv.trees.prove(ctx, h, record, mode)
-	if err != nil {
+	if err := srv.trees.check(ctx, h, record, mode); err != nil {
 		return lookupReply{}, fmt.Errorf("response for record %d: %w", record.ID, missingTileAsNotFound(err))
 	}
 
-	resp, err := newLookupReply(m, r, h, cacheNever, head{})
+	resp, err := newLookupReply(m, record, h, cacheNever, head{})
 	resp.uncommitted = true
 	return resp, err
 }
@@ -176,8 +175,7 @@ func (srv *server) storedHeadFor(ctx context.Context, record artifact.Record, cu
 	}
 
 	older, olderErr := srv.newestUsable(ctx, current, func(h head) error {
-		_, err := srv.trees.prove(ctx, h, record, noFetch)
-		return err
+		return srv.trees.check(ctx, h, record, noFetch)
 	})
 	if olderErr == nil {
 		return older, nil
@@ -204,13 +202,12 @@ func (srv *server) bestHead(ctx context.Context, record artifact.Record, current
 		if !srv.trees.edgeAvailable(ctx, anchor, current, mode) {
 			continue
 		}
-		if _, err := srv.trees.prove(ctx, anchor, record, mode); err == nil {
+		if srv.trees.check(ctx, anchor, record, mode) == nil {
 			return anchor, nil
 		}
 	}
 
-	_, err := srv.trees.prove(ctx, current, record, mode)
-	return current, err
+	return current, srv.trees.check(ctx, current, record, mode)
 }
 
 // newestUsable returns the newest head for which check succeeds. It starts with the given head and

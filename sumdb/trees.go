@@ -102,8 +102,14 @@ func (trees *trees) ensureEdge(ctx context.Context, older, newer tlog.Tree, mode
 	return nil
 }
 
-// prove returns r with a verified proof of its inclusion in h's tree. Afterwards the store contains
-// every tile that a client with an empty cache needs to verify r.
+// check verifies that h's tree contains r. Afterwards the store contains every tile that a client
+// with an empty cache needs to do the same.
+func (trees *trees) check(ctx context.Context, h head, r artifact.Record, mode fetchMode) error {
+	v := &view{trees: trees, ctx: ctx, tree: h.Tree, mode: mode}
+	return checkRecords(h.Tree, v, []artifact.Record{r}, artifact.ErrVerification)
+}
+
+// prove is like [trees.check], and returns r with its proof. That nearly doubles the hashing.
 func (trees *trees) prove(ctx context.Context, h head, r artifact.Record, mode fetchMode) (artifact.Record, error) {
 	v := view{trees: trees, ctx: ctx, tree: h.Tree, mode: mode}
 	return v.prove(r)
