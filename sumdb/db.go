@@ -27,7 +27,7 @@ type Catalog interface {
 
 	// TreeHead returns the newest committed head (a signed note) whose tree is smaller than the
 	// given size. Pass math.MaxInt64 to get the newest head overall. The error matches
-	// [fs.ErrNotExist] if there is none. Neither side may change the note afterwards.
+	// [fs.ErrNotExist] if there is none. The catalog and the caller must not change the note.
 	TreeHead(ctx context.Context, db string, below int64) ([]byte, error)
 
 	// CommitTreeHead commits a head of n records. Committing a known head again is not an error.

@@ -142,7 +142,8 @@ func (srv *server) serveSupported(w http.ResponseWriter, r *http.Request, stored
 
 func (srv *server) serveLatest(w http.ResponseWriter, r *http.Request, storedOnly bool) error {
 	h, err := srv.history.committed(r.Context())
-	if err != nil || !srv.trees.edgeAvailable(r.Context(), h, h, noFetch) {
+	isKnownComplete := err == nil && srv.trees.isEdgeStored(h.Tree, h.Tree)
+	if !isKnownComplete {
 		if h, err = srv.findLatest(r.Context(), storedOnly); err != nil {
 			return err
 		}
@@ -152,8 +153,8 @@ func (srv *server) serveLatest(w http.ResponseWriter, r *http.Request, storedOnl
 	return nil
 }
 
-// findLatest returns the newest head for which the tiles on the tree's right edge are stored. Failing
-// that, it fetches those tiles for the current head.
+// findLatest returns the newest head for which the tiles on the tree's right edge are stored.
+// Failing that, it fetches those tiles for the current head.
 func (srv *server) findLatest(ctx context.Context, storedOnly bool) (head, error) {
 	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()

@@ -85,8 +85,7 @@ var errNotPrefix = fmt.Errorf("is not a prefix of the committed tree: %w", artif
 // newer tree. A client that knows the newer tree requests these tiles to verify the older head. If
 // the trees are equal, these are the tree's partial tiles, known as its right edge.
 func (trees *trees) ensureEdge(ctx context.Context, older, newer tlog.Tree, mode fetchMode) error {
-	key := sizePair{older: older.N, newer: newer.N}
-	if _, ok := trees.storedEdges.Get(key); ok {
+	if trees.isEdgeStored(older, newer) {
 		return nil
 	}
 
@@ -98,8 +97,14 @@ func (trees *trees) ensureEdge(ctx context.Context, older, newer tlog.Tree, mode
 		return fmt.Errorf("the tree of %d records %w (it has %d records)", older.N, errNotPrefix, newer.N)
 	}
 
-	trees.storedEdges.Put(key, true, noCost, noExpiry)
+	trees.storedEdges.Put(sizePair{older: older.N, newer: newer.N}, true, noCost, noExpiry)
 	return nil
+}
+
+// isEdgeStored reports whether [trees.ensureEdge] is known to have succeeded. It reads no tile.
+func (trees *trees) isEdgeStored(older, newer tlog.Tree) bool {
+	_, ok := trees.storedEdges.Get(sizePair{older: older.N, newer: newer.N})
+	return ok
 }
 
 // check verifies that h's tree contains r. Afterwards the store contains every tile that a client
@@ -109,7 +114,7 @@ func (trees *trees) check(ctx context.Context, h head, r artifact.Record, mode f
 	return checkRecords(h.Tree, v, []artifact.Record{r}, artifact.ErrVerification)
 }
 
-// prove is like [trees.check], and returns r with its proof. That nearly doubles the hashing.
+// prove is like [trees.check], and returns r with its proof, which nearly doubles the hashing.
 func (trees *trees) prove(ctx context.Context, h head, r artifact.Record, mode fetchMode) (artifact.Record, error) {
 	v := view{trees: trees, ctx: ctx, tree: h.Tree, mode: mode}
 	return v.prove(r)

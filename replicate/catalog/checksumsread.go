@@ -52,7 +52,8 @@ func (c *Reader) TreeHead(ctx context.Context, db string, below int64) ([]byte, 
 }
 
 // latestHead is the newest tree head of a database, until the next write begins. It spares each
-// lookup a transaction, which is a fifth of its cost.
+// lookup a transaction, which is a fifth of its cost. If the disk damages the head's row meanwhile,
+// clients still get the verified note, and the first read after a write reports the damage.
 type latestHead struct {
 	db    string
 	note  []byte
@@ -177,9 +178,9 @@ func (c *Reader) Proven(ctx context.Context, manifest artifact.Manifest) error {
 	})
 }
 
-// headCache caches the tree heads whose signatures have been verified, which takes ten times as long
-// as the rest of a lookup. A row that is corrupted later no longer matches its cached copy, so it is
-// verified again.
+// headCache caches the tree heads whose signatures have been verified, because that costs far more
+// than reading them. A row that is corrupted later no longer matches its cached copy, so the next
+// read of it verifies it again.
 type headCache struct {
 	mu   sync.Mutex
 	rows map[string]string // verified rows of bucketHeads; guarded by mu

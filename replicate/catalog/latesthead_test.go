@@ -5,10 +5,13 @@ import (
 	"math"
 	"testing"
 
+	"go.etcd.io/bbolt"
+
+	"modmirror/mirror/artifact"
 	"modmirror/replicate/replicatetest"
 )
 
-// The catalog remembers the newest tree head between writes. No reader may notice that.
+// The catalog remembers the newest tree head between writes.
 func TestLatestTreeHeadIsNeverStale(t *testing.T) {
 	t.Parallel()
 	db := records(t, 4)
@@ -38,6 +41,23 @@ func TestLatestTreeHeadIsNeverStale(t *testing.T) {
 			return nil
 		}
 		m.apply(growTo3)
+		wantHead(t, m, db, 3)
+	})
+
+	t.Run("a read between a commit and the end of its write", func(t *testing.T) {
+		m := withHeadOf2(t)
+		defer m.catalog.lockForWriting()()
+		wantHead(t, m, db, 2)
+
+		if err := m.catalog.db.Update(func(tx *bbolt.Tx) error {
+			tree, err := artifact.OpenTreeHead(verifierOf(t, db), growTo3.Note)
+			if err != nil {
+				return err
+			}
+			return newTx(tx).checksums().putHead(db.Name, headRow{Tree: tree, note: growTo3.Note})
+		}); err != nil {
+			t.Fatal(err)
+		}
 		wantHead(t, m, db, 3)
 	})
 
