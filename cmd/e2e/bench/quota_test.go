@@ -10,9 +10,9 @@ import (
 	"time"
 )
 
-// A machine with two cores cannot give one each to a client, three nodes and their upstream. So each
-// process gets an equal part of a core. All delays grow by the same factor, and the measured times
-// are divided by it.
+// A machine with two cores cannot give one each to a client, three nodes and their upstream. So
+// each process gets an equal part of a core. All delays grow by the same factor, and the measured
+// times are divided by it.
 const (
 	quotaFactor = 3
 	// cpuQuota is far below a round trip, so that a throttled process still responds promptly.
@@ -32,7 +32,7 @@ func withCPUQuota(t *testing.T, bin string) string {
 
 	group, err := os.MkdirTemp(root, "modmirror-bench-")
 	if err != nil {
-		t.Fatalf("a CPU quota needs root; ZONES_LAYOUTS can leave these layouts out: %v", err)
+		t.Fatalf("cannot create a cgroup; ZONES_LAYOUTS can leave out the layouts with a CPU quota: %v", err)
 	}
 	t.Cleanup(func() { report(t, os.Remove(group)) })
 	writeFiles(t, group, settings)

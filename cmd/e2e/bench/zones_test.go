@@ -85,7 +85,10 @@ func (b *bench) zones(t *testing.T) {
 		t.Logf("this binary has no %s", asyncFlag)
 		columns = slices.DeleteFunc(columns, func(l layout) bool { return l.async })
 	}
-
+	if os.Geteuid() != 0 {
+		t.Log("the layouts with a CPU quota need root")
+		columns = slices.DeleteFunc(columns, func(l layout) bool { return l.quota })
+	}
 	columns = withOtherBinaries(columns, strings.Fields(os.Getenv("ZONES_COMPARE")))
 
 	table := "| s |"
@@ -184,7 +187,7 @@ func (b *bench) measureCold(t *testing.T, o *origin, c coldCommand, columns []la
 	return runs
 }
 
-// addColdRows reports the times of a command, its CPU time, its wasted prefetches, and its WAN round trips.
+// addColdRows reports a command's times, CPU time, wasted prefetches and WAN round trips.
 func (b *bench) addColdRows(o *origin, c coldCommand, columns []layout, runs map[string][]coldRun) {
 	var wasted harness.Samples
 	for _, l := range columns {
