@@ -61,21 +61,22 @@ func exampleFigures(_ *http.Request, period usage.Period) usage.Figures {
 
 // pictureDashboard takes the README's picture, of a healthy cluster with example figures.
 func (b *browser) pictureDashboard() {
+	version := strings.TrimSpace(harness.ReadFile(b.t, harness.Path("cmd", "modmirror", "VERSION")))
 	s, url := newStage(b.t)
 	s.change(func(s *stage) {
 		c := &s.cluster
-		c.Problems, c.Voters, c.Alive, c.Versions = nil, 3, 3, 88_214
+		c.Problems, c.Voters, c.Alive, c.Versions = nil, 3, 3, 31_400
 		for i := range c.Zones {
 			z := &c.Zones[i]
 			z.Current, z.Nodes = true, z.Nodes[:1]
-			z.Nodes[0].Version = "0.5.0"
+			z.Nodes[0].Version = version
 		}
 
 		self := &c.Zones[0].Nodes[0]
 		c.Leader, self.Role, self.RTT = self.Name, "leader", 0
 		c.Edges = []web.Edge{
-			{Name: "ci-cluster", Label: "current", Running: 4, Lag: "none", HitRate: "98%", Versions: "0.5.0"},
-			{Name: "office-sydney", Label: "current", Running: 1, Lag: "none", HitRate: "91%", Versions: "0.5.0"},
+			{Name: "ci-cluster", Label: "current", Running: 4, Lag: "none", HitRate: "98%", Versions: version},
+			{Name: "office-sydney", Label: "current", Running: 1, Lag: "none", HitRate: "91%", Versions: version},
 		}
 	})
 
