@@ -29,7 +29,7 @@ var permissionWords = map[api.Permission]string{
 // internalMessage matches the paths that carry messages between nodes, or single steps of a command.
 // No script can use them, so the reference omits them.
 var internalMessage = regexp.MustCompile(
-	`^/v1/(advisories|catalog|current|edges|export|import|ledger|node/infos|signin|usage)(/|$)`)
+	`^/v1/(advisories|catalog|current|edges|export|import|ledger|node/infos|requests/node|signin|usage)(/|$)`)
 
 // endpointTables lists the endpoints of the operator API, and the fields of their JSON objects.
 func endpointTables(t *testing.T, node *server.Node) string {

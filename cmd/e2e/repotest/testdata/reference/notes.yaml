@@ -35,7 +35,7 @@ settings:
   peer-listen: It carries Raft, blobs and commands, over mutual TLS 1.3.
   advertise: Set it if the detected address is wrong, as it can be with NAT, containers or several networks.
   voters: Further nodes join as nonvoters, which store and serve modules but do not vote.
-  on-quorum-loss: "`passthrough` serves them, and commits them [when the quorum returns](cluster.md#without-a-quorum). `fail` returns the 503."
+  on-quorum-loss: "`passthrough` commits them [when the quorum returns](cluster.md#without-a-quorum)."
   peer-ca: Also called `--tls-ca`.
   peer-cert: It must allow both server and client use. Also called `--tls-cert`.
   peer-key: Also called `--tls-key`.
@@ -53,7 +53,7 @@ settings:
   wan-schedule: Without a time zone, the node uses its local time. The windows must not overlap.
   follow: See [followers](remote-sites.md#follow-another-mirror).
   follow-limit: At least `64KiB`, or `0` for no limit. Client requests are not slowed.
-  edge: The manual describes [edges](remote-sites.md#run-an-edge).
+  edge: See [edges](remote-sites.md#run-an-edge).
   edge-token-file: "`modmirror edge` calls it `--token-file`."
   offline-tokens: >-
     A known token is one that the edge has accepted before. The time counts from the [last
