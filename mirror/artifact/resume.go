@@ -6,6 +6,9 @@ type Resume struct {
 	// The receiver sets these fields whenever a body has ended.
 	Offset  int64  // the number of bytes that it keeps
 	IfRange string // if set, only a file with this ETag may continue them
+	// Leaves replaces them for a receiver that has other sources, and chooses the next one itself.
+	// The source then makes no further attempt.
+	Leaves bool
 
 	// The source sets these fields before it passes a body on.
 	Start int64  // the position of the body's first byte: Offset, or 0 if the source sends it all

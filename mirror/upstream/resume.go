@@ -67,7 +67,7 @@ func (l *List) resume(ctx context.Context, q request, attempt func(context.Conte
 
 	q.facts.isLate = true
 	lateSince, window := time.Now(), time.Duration(0)
-	for n := 0; ; n++ {
+	for n := 0; !q.resume.Leaves; n++ {
 		awaitsTurn := n > 0 && errors.As(err, new(throttledError)) // behind the attempts for other zips
 		if brokeWhole(err) || awaitsTurn {
 			window = l.retryFor
@@ -85,6 +85,7 @@ func (l *List) resume(ctx context.Context, q request, attempt func(context.Conte
 		}
 		err = attempt(ctx, q)
 	}
+	return err
 }
 
 // brokeWhole reports whether a response with the status 200 has broken or stalled.

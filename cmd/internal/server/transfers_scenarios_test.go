@@ -39,6 +39,9 @@ var tableScenarios = []struct {
 		{"one-zone-12-zips", overSharedUplink(11, "a1", "a2", "a3")},
 		{"three-zones", overSharedUplink(0, "a1", "b1", "c1")},
 	}},
+	{"one-link", "a node pulls a stored zip, and one link leads to both its peer and the upstream", []namedScenario{
+		{"breaking", overOneLink(memnet.Shape{Rate: 80 * kib, ResetAfter: 400 * kib})},
+	}},
 	{"range", "the upstream's first response breaks halfway, and requests with Range fail or get odd responses", []namedScenario{
 		{"closed", withRange(closeConnection)},
 		{"unanswered", withRange(func(_ http.ResponseWriter, r *http.Request, _ []byte, _ int) { <-r.Context().Done() })},
@@ -86,6 +89,16 @@ func overSharedUplink(count int, names ...string) transferScenario {
 
 		shape := memnet.Shape{Rate: rate, BulkOnly: true}
 		return s.measure(shape, linksTo(simUpstream, nodes...), total, s.crowd(nodes, zips...))
+	}
+}
+
+func overOneLink(shape memnet.Shape) transferScenario {
+	shape.BulkOnly = true
+	return func(s *transferSite) transferRow {
+		z := s.release("example.com/m", tableZipSize)
+		links, transfer := fromPeer("")(s, z)
+		links = append(links, memnet.Link{From: simUpstream, To: links[0].To})
+		return s.measure(shape, links, len(z.data), transfer)
 	}
 }
 

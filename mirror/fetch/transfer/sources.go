@@ -173,6 +173,7 @@ func (r *round) fromUpstream(ctx context.Context) error {
 			return fmt.Errorf("the zip is packed differently now: %w", artifact.ErrUnavailable)
 		}
 
+		resume.Leaves = true // after a break, [round.run] decides whether the upstream is the best source
 		silence.Stop()
 		defer silence.Reset(gate.TransferStall)
 		return r.accept(body, resume.Start, gate.FromUpstream)
