@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"modmirror/mirror/base/retry"
+	"modmirror/mirror/base/stall"
 	"modmirror/mirror/base/task"
 )
 
@@ -51,6 +52,10 @@ func (q request) offset() int64 { return rangeStart(q.resume.Kept(), q.facts) }
 // attempts request the whole file, unless the source is down. There are minLateAttempts of them.
 // Once the source has responded with 200, they go on for another window if that is longer.
 func (l *List) resume(ctx context.Context, q request, attempt func(context.Context, request) error) error {
+	if q.resume != nil && q.resume.HasOtherSources {
+		return l.resumeOnce(ctx, q, attempt)
+	}
+
 	began := time.Now()
 	err := retry.Loop{Window: l.retryFor}.Resume(ctx, q.resume.Kept, func(ctx context.Context) error {
 		return attempt(ctx, q)
@@ -67,7 +72,7 @@ func (l *List) resume(ctx context.Context, q request, attempt func(context.Conte
 
 	q.facts.isLate = true
 	lateSince, window := time.Now(), time.Duration(0)
-	for n := 0; !q.resume.Leaves; n++ {
+	for n := 0; ; n++ {
 		awaitsTurn := n > 0 && errors.As(err, new(throttledError)) // behind the attempts for other zips
 		if brokeWhole(err) || awaitsTurn {
 			window = l.retryFor
@@ -76,16 +81,36 @@ func (l *List) resume(ctx context.Context, q request, attempt func(context.Conte
 			return err
 		}
 
-		fault := retry.Of(err)
-		if fault == nil || fault.RetryIn() >= l.retryFor {
-			return err
-		}
-		if l.Health(q.module.Path, 0).State >= retry.Down || !task.Sleep(ctx, fault.RetryIn()+latePause) {
+		if !l.awaitLateAttempt(ctx, q, err) {
 			return err
 		}
 		err = attempt(ctx, q)
 	}
-	return err
+}
+
+// resumeOnce makes one attempt. If it was sent with Range and brought nothing, one late attempt follows.
+func (l *List) resumeOnce(ctx context.Context, q request, attempt func(context.Context, request) error) error {
+	kept, began := q.resume.Kept(), time.Now()
+	err := attempt(ctx, q)
+
+	mayBeRange := kept > 0 && !brokeWhole(err) && !errors.As(err, new(throttledError))
+	progressed := stall.IsProgress(q.resume.Kept()-kept, time.Since(began))
+	if !mayBeRange || progressed || !l.awaitLateAttempt(ctx, q, err) {
+		return err
+	}
+
+	q.facts.isLate = true
+	return attempt(ctx, q)
+}
+
+// awaitLateAttempt pauses after an attempt that has ended with err. It returns false if that error is
+// final, or the source is down.
+func (l *List) awaitLateAttempt(ctx context.Context, q request, err error) bool {
+	fault := retry.Of(err)
+	if fault == nil || fault.RetryIn() >= l.retryFor {
+		return false
+	}
+	return l.Health(q.module.Path, 0).State < retry.Down && task.Sleep(ctx, fault.RetryIn()+latePause)
 }
 
 // brokeWhole reports whether a response with the status 200 has broken or stalled.

@@ -188,6 +188,35 @@ func TestManyZipsOutlastASourceThatRejectsRange(t *testing.T) {
 	})
 }
 
+// A pull has peers, which send nothing while it waits for the upstream.
+func TestPullSoonGetsItsTurnBack(t *testing.T) {
+	for _, c := range []struct {
+		name     string
+		source   *scriptedSource
+		requests string
+	}{
+		{"a response brings bytes and breaks", &scriptedSource{script: []string{"break"}}, "R"},
+		{"the source ignores Range and breaks", &scriptedSource{onRange: "ignored", script: []string{"cut"}}, "R"},
+		{"a 206 brings nothing", &scriptedSource{onRange: "empty", script: []string{"cut"}}, "R-"},
+		{"each request fails", &scriptedSource{script: strings.Fields("500 500 500")}, "R-"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				l := parse(t, "https://a.example", Config{Transport: c.source, RetryFor: retry.DefaultWindow})
+				m := module.Version{Path: "example.com/m", Version: "v1.0.0"}
+				resume := &artifact.Resume{HasOtherSources: true, Offset: scriptedSize / 2}
+
+				began := time.Now()
+				err := l.Fetch(t.Context(), m, artifact.Zip, resume, discardInto(resume))
+				if took := time.Since(began); err == nil || took > latePause || c.source.requests != c.requests {
+					t.Errorf("got %v after %v and the requests %q, want an error within %v and %q",
+						err, took, c.source.requests, latePause, c.requests)
+				}
+			})
+		})
+	}
+}
+
 func isSameRow(a, b string) bool {
 	return slices.EqualFunc(strings.Fields(a), strings.Fields(b), func(a, b string) bool {
 		x, errX := time.ParseDuration(a)
@@ -234,19 +263,29 @@ func (s rangeScenario) run(t *testing.T, isSlow bool) (cell string) {
 	return cell
 }
 
-// downloadZip fetches a zip as a node does for a client. Each call of Fetch begins with kept bytes.
+// downloadZip fetches a zip as a node does for a client. With kept bytes, it acts as a pull.
 func downloadZip(ctx context.Context, l *List, path string, kept int64) error {
 	ctx, cancel := context.WithTimeout(ctx, 15*time.Minute)
 	defer cancel()
 
 	return retry.Loop{Window: retry.DefaultWindow, NoJitter: true}.Do(ctx, func(ctx context.Context) error {
-		m, resume := module.Version{Path: path, Version: "v1.0.0"}, &artifact.Resume{Offset: kept}
-		return l.Fetch(ctx, m, artifact.Zip, resume, func(body io.Reader, _ int64, _ string) error {
-			n, err := io.Copy(io.Discard, body)
-			resume.Offset = max(resume.Offset, resume.Start+n)
-			return err
-		})
+		m := module.Version{Path: path, Version: "v1.0.0"}
+		resume := &artifact.Resume{HasOtherSources: kept > 0, Offset: kept}
+		err := l.Fetch(ctx, m, artifact.Zip, resume, discardInto(resume))
+		if resume.HasOtherSources {
+			kept = resume.Offset
+		}
+		return err
 	})
+}
+
+// discardInto returns a receiver that only counts its bytes.
+func discardInto(resume *artifact.Resume) func(io.Reader, int64, string) error {
+	return func(body io.Reader, _ int64, _ string) error {
+		n, err := io.Copy(io.Discard, body)
+		resume.Offset = max(resume.Offset, resume.Start+n)
+		return err
+	}
 }
 
 // scriptedSource is the transport to a source of one zip.
@@ -325,6 +364,9 @@ func (s *scriptedSource) RoundTrip(r *http.Request) (*http.Response, error) {
 	resp.Body, resp.ContentLength = body, int64(body.left)
 	if step == "break" || step == "cut" {
 		body.left = min(body.left, scriptedSize/5)
+	}
+	if step == "empty" {
+		body.left = 0
 	}
 	return resp, nil
 }

@@ -167,16 +167,17 @@ func (r *round) fromUpstream(ctx context.Context) error {
 	silence := time.AfterFunc(gate.TransferStall, cancel)
 	defer silence.Stop()
 
-	resume := &artifact.Resume{Offset: r.offset()}
+	resume := &artifact.Resume{HasOtherSources: true, Offset: r.offset()}
 	err := r.config.Upstream(ctx, r.man, resume, func(body io.Reader, size int64, _ string) error {
 		if size >= 0 && size != r.want.Ref.Size {
 			return fmt.Errorf("the zip is packed differently now: %w", artifact.ErrUnavailable)
 		}
 
-		resume.Leaves = true // after a break, [round.run] decides whether the upstream is the best source
 		silence.Stop()
 		defer silence.Reset(gate.TransferStall)
-		return r.accept(body, resume.Start, gate.FromUpstream)
+		err := r.accept(body, resume.Start, gate.FromUpstream)
+		resume.Offset = r.offset()
+		return err
 	})
 
 	isTransient := retry.Of(err) != nil || ctx.Err() != nil
