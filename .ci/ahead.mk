@@ -15,9 +15,6 @@ ahead/chart:
 
 ahead/slow: $(addprefix ahead/release-,$(firstword $(RELEASES)) $(ROLLBACK_RELEASES)) ;
 
-ahead/race-cluster:
-	CGO_ENABLED=1 $(COMPILE) -race -test $(CLUSTER_PACKAGES)
-
 ahead/faults:
 	$(COMPILE) -tags faults ./cmd/modmirror
 
