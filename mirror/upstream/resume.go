@@ -34,7 +34,7 @@ const (
 type rangeFacts struct {
 	waited   time.Duration // how long the original of this duplicate has got no response
 	isRepeat bool          // the request confirms a final error; see [httpSource.sendOnce]
-	isLate   bool          // the retry window has ended; see [List.resume]
+	isLate   bool          // Range has brought nothing; see [List.resume] and [List.resumeOnce]
 }
 
 // rangeStart returns the position from which a Range header requests a file, or 0 for no header.
