@@ -217,6 +217,25 @@ func TestPullSoonGetsItsTurnBack(t *testing.T) {
 	}
 }
 
+// A request that was never sent says nothing about Range.
+func TestThrottledPullMakesNoLateAttempt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		source := &scriptedSource{script: strings.Fields("429 429")}
+		l := parse(t, "https://a.example", Config{Transport: source, RetryFor: retry.DefaultWindow})
+		m := module.Version{Path: "example.com/m", Version: "v1.0.0"}
+		resume := &artifact.Resume{HasOtherSources: true, Offset: scriptedSize / 2}
+		if err := l.Fetch(t.Context(), m, artifact.Zip, resume, discardInto(resume)); err == nil {
+			t.Fatal("the source has responded with 429, but the pull succeeded")
+		}
+
+		before := source.requests
+		err := l.Fetch(t.Context(), m, artifact.Zip, resume, discardInto(resume))
+		if err == nil || source.requests != before {
+			t.Errorf("during the Retry-After: got %v and the requests %q, want an error and still %q", err, source.requests, before)
+		}
+	})
+}
+
 func isSameRow(a, b string) bool {
 	return slices.EqualFunc(strings.Fields(a), strings.Fields(b), func(a, b string) bool {
 		x, errX := time.ParseDuration(a)
