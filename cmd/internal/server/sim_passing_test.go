@@ -213,7 +213,12 @@ func (p *simPassing) longOutage() {
 		if isSimSecret(m) { // that source is asked too seldom for a node to know its state
 			continue
 		}
-		limit := max(known-delay, laterWait)
+		limit := min(max(known-delay, laterWait), firstWait)
+		if how == simCutBody && delay < 10*time.Second {
+			// This zip may be the first file that breaks at its node. It is then requested without Range
+			// for a second retry window.
+			limit = 2*retry.DefaultWindow + laterWait
+		}
 
 		clients.Go(func() {
 			p.sleep(delay)
@@ -221,7 +226,7 @@ func (p *simPassing) longOutage() {
 			if announced := how == simLimitedFor && err == nil; announced && took <= firstWait {
 				return // the node knew that the wait would succeed
 			}
-			if took > min(limit, firstWait) {
+			if took > limit {
 				p.check.violated("I18: after %v of %s, a request through %s takes %v", delay, name, l.name, took)
 			}
 		})
