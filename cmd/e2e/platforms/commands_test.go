@@ -196,6 +196,7 @@ func (w *walk) ruleCommands() {
 	w.wantSuccess("token revoke pipeline $PEER")
 	w.wantSuccess("audit $PEER", "pipeline")
 	w.wantSuccess("cluster audit $PEER", "pipeline")
+	w.wantSuccess("requests $PEER", "all clients waited")
 
 	w.wantSuccess("remove example.com/removed@v1.0.0 --reason licence $PEER")
 	w.wantSuccess("blocks $PEER")
