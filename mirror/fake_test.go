@@ -70,6 +70,10 @@ func newRig(t *testing.T, options ...func(*setup)) *rig {
 	return g
 }
 
+// noLookAhead is for a test that needs a file to stay unfetched. What the mirror prefetches depends on
+// the order of its goroutines: after a zip and a newer go.mod, it may fetch the newer zip too.
+func noLookAhead(c *setup) { c.NoLookAhead = true }
+
 // newSources returns a rig without a mirror: an upstream and a checksum database that have hello.
 func newSources(t *testing.T) *rig {
 	g := &rig{t: t, net: newLoopback(t), sums: &fetchtest.Checksums{}}

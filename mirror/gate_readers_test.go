@@ -18,7 +18,7 @@ func TestReadersDuringIngest(t *testing.T) {
 	part := func(r *http.Request) { r.Header.Set("Range", "bytes=2-9") }
 	for _, step := range []string{"download", "check", "store"} {
 		runInBubble(t, step, func(t *testing.T) {
-			g := newRig(t, func(c *setup) { c.NoLookAhead = true }) // prefetch could ingest the zip early
+			g := newRig(t, noLookAhead) // prefetch could ingest the zip early
 			whole := string(g.up.Artifact(helloV, artifact.Zip))
 			g.add("example.com/hello@v0.9.0\n-- go.mod --\nmodule example.com/hello\n")
 			g.want(helloPath+"v0.9.0.mod", 200, "")

@@ -151,7 +151,7 @@ func TestLookAheadKeepsPrivateNames(t *testing.T) {
 
 func TestLookAheadCanBeTurnedOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t, func(c *setup) { c.NoLookAhead = true })
+		g := newRig(t, noLookAhead)
 		g.graph("old 1.16: b", "b 1.21:")
 		g.want(modPath("old"), 200, "")
 		if synctest.Wait(); g.up.Count(modPath("b")) != 0 {

@@ -226,7 +226,7 @@ func TestInfoOfHeldVersion(t *testing.T) {
 		"refused": func(g *rig) { g.up.Status(helloPath, 403, "no") },
 	} {
 		runInBubble(t, name, func(t *testing.T) {
-			g := newRig(t)
+			g := newRig(t, noLookAhead)
 			g.add(pseudo.String() + "\n-- go.mod --\nmodule example.com/hello\n")
 			for _, v := range []string{helloV.Version, pseudo.Version} {
 				g.want(helloPath+v+".mod", 200, "")

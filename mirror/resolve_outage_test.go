@@ -42,7 +42,7 @@ func (g *rig) wantBranchBuild(stale bool) {
 
 // newBranchRig returns a rig that has served that build an hour ago.
 func newBranchRig(t *testing.T) *rig {
-	g := newToolRig(t, func(c *setup) { c.NoLookAhead = true })
+	g := newToolRig(t, noLookAhead)
 	g.up.Alias("example.com/tool", "main", "v1.0.0")
 	g.wantBranchBuild(false)
 	time.Sleep(time.Hour)

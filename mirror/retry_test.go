@@ -55,7 +55,7 @@ func (f *flaky) Versions(ctx context.Context, path string) ([]byte, error) {
 func TestPassingFaultFailsNoRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var up flaky
-		g := newRig(t, retrying, up.wrap, func(c *setup) { c.NoLookAhead = true })
+		g := newRig(t, retrying, up.wrap, noLookAhead)
 		for _, file := range []string{"list", "v1.0.0.info", "v1.0.0.mod"} {
 			up.failures.Store(2)
 			g.want("/example.com/hello/@v/"+file, 200, "")

@@ -325,7 +325,7 @@ func TestRetractionOffline(t *testing.T) {
 			"[v1.0.0, v1.1.0]": "v1.0.0\nv1.1.0\n",         // no unretracted version would remain
 			"v0.9.0":           "v1.0.0\nv1.1.0\n",
 		} {
-			g := newRig(t)
+			g := newRig(t, noLookAhead)
 			g.add("example.com/hello@v1.1.0\n-- go.mod --\nmodule example.com/hello\n")
 			g.add("example.com/hello@v1.2.0\n-- go.mod --\nmodule example.com/hello\n\nretract " + retract + "\n")
 			g.want(helloPath+"list", 200, "")
@@ -343,7 +343,7 @@ func TestRetractionOffline(t *testing.T) {
 // An offline mirror serves all stored artifacts. Others are 404.
 func TestOffline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t)
+		g := newRig(t, noLookAhead)
 		g.add("example.com/hello@v1.1.0-0.20200101000000-0123456789ab\n-- go.mod --\nmodule example.com/hello\n")
 		g.add("example.com/hello@v1.2.0\n-- go.mod --\nmodule example.com/hello\n")
 		g.want(helloPath+"list", 200, "v1.0.0\nv1.2.0\n")

@@ -149,7 +149,7 @@ func TestRepackingFindsADamagedOriginal(t *testing.T) {
 func TestUncompressedOutlastsAPassingFault(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var up flaky
-		g := uncompressedRig(t, func() error { return nil }, retrying, up.wrap, func(c *setup) { c.NoLookAhead = true })
+		g := uncompressedRig(t, func() error { return nil }, retrying, up.wrap, noLookAhead)
 
 		for _, file := range []string{"v1.0.0.mod", "v1.0.0.zip"} {
 			up.failures.Store(2)

@@ -426,7 +426,7 @@ func TestReadOfShrinkingFile(t *testing.T) {
 
 // On a real socket, the kernel copies the file, and only its result shows that the file has shrunk.
 func TestSendfileOfShrinkingFile(t *testing.T) {
-	g := newRig(t, func(c *setup) { c.NoLookAhead = true })
+	g := newRig(t, noLookAhead)
 	const size = 4 << 20 // exceeds the connection's buffers
 	mv := g.add("example.com/big@v1.0.0\n-- go.mod --\nmodule example.com/big\n" + fetchtest.Noise(size))
 	const path = "/example.com/big/@v/v1.0.0.zip"
