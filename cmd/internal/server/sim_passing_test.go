@@ -215,8 +215,8 @@ func (p *simPassing) longOutage() {
 		}
 		limit := min(max(known-delay, laterWait), firstWait)
 		if how == simCutBody && delay < 10*time.Second {
-			// This zip may be the first file that breaks at its node. It is then requested without Range
-			// for a second retry window.
+			// The first three zips may break before their node knows of the outage. Such a zip is requested
+			// without Range for another retry window. Later ones must end sooner.
 			limit = 2*retry.DefaultWindow + laterWait
 		}
 
