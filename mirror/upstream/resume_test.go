@@ -188,6 +188,25 @@ func TestManyZipsOutlastASourceThatRejectsRange(t *testing.T) {
 	})
 }
 
+// The nodes of a cluster try in turn, so a client waits for this time once for each node.
+func TestZipThatKeepsBreakingFailsAfterTwoWindows(t *testing.T) {
+	for _, onRange := range []string{"ignored", "empty"} {
+		t.Run(onRange, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				source := &scriptedSource{onRange: onRange, script: slices.Repeat([]string{"cut"}, 1000)}
+				l := parse(t, "https://a.example", Config{Transport: source, RetryFor: retry.DefaultWindow})
+
+				began := time.Now()
+				err := downloadZip(t.Context(), l, "example.com/m", 0)
+				took, want := time.Since(began), 2*retry.DefaultWindow
+				if !errors.Is(err, artifact.ErrUnavailable) || (took-want).Abs() > 2*latePause {
+					t.Errorf("got %v after %v, want an outage after about %v", err, took, want)
+				}
+			})
+		})
+	}
+}
+
 // A pull has peers, which send nothing while it waits for the upstream.
 func TestPullSoonGetsItsTurnBack(t *testing.T) {
 	for _, c := range []struct {
