@@ -19,7 +19,9 @@ import (
 )
 
 func TestZipsCrossASharedSlowLinkOnce(t *testing.T) {
-	const count, size, rate = 12, mib, 64 * kib
+	// Each connection delays the owner's status. With twice as many, it can be silent for so long that
+	// the zone gives up on it, and downloads a zip itself.
+	const count, size, rate = 6, 2 * mib, 64 * kib
 	const alone = count * size / rate * time.Second // without a mirror
 
 	for _, tt := range []struct {
