@@ -50,7 +50,8 @@ func (q request) offset() int64 { return rangeStart(q.resume.Kept(), q.facts) }
 
 // resume downloads q for as long as that makes progress. After a retry window without any, the late
 // attempts request the whole file, unless the source is down. There are minLateAttempts of them.
-// Once the source has responded with 200, they go on for another window if that is longer.
+// Once the source has responded with 200, they go on for half a window if that is longer. By default,
+// the next node then gets its turn within the 60 s for which many balancers wait.
 func (l *List) resume(ctx context.Context, q request, attempt func(context.Context, request) error) error {
 	if q.resume != nil && q.resume.HasOtherSources {
 		return l.resumeOnce(ctx, q, attempt)
@@ -75,7 +76,7 @@ func (l *List) resume(ctx context.Context, q request, attempt func(context.Conte
 	for n := 0; ; n++ {
 		awaitsTurn := n > 0 && errors.As(err, new(throttledError)) // behind the attempts for other zips
 		if brokeWhole(err) || awaitsTurn {
-			window = l.retryFor
+			window = l.retryFor / 2
 		}
 		if n >= minLateAttempts && time.Since(lateSince) >= window {
 			return err

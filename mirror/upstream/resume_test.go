@@ -188,8 +188,8 @@ func TestManyZipsOutlastASourceThatRejectsRange(t *testing.T) {
 	})
 }
 
-// The nodes of a cluster try in turn, so a client waits for this time once for each node.
-func TestZipThatKeepsBreakingFailsAfterTwoWindows(t *testing.T) {
+// The nodes of a cluster try in turn, and many balancers give up after a minute.
+func TestZipThatKeepsBreakingFailsWithinAMinute(t *testing.T) {
 	for _, onRange := range []string{"ignored", "empty"} {
 		t.Run(onRange, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -198,7 +198,7 @@ func TestZipThatKeepsBreakingFailsAfterTwoWindows(t *testing.T) {
 
 				began := time.Now()
 				err := downloadZip(t.Context(), l, "example.com/m", 0)
-				took, want := time.Since(began), 2*retry.DefaultWindow
+				took, want := time.Since(began), retry.DefaultWindow*3/2
 				if !errors.Is(err, artifact.ErrUnavailable) || (took-want).Abs() > 2*latePause {
 					t.Errorf("got %v after %v, want an outage after about %v", err, took, want)
 				}

@@ -216,8 +216,8 @@ func (p *simPassing) longOutage() {
 		limit := min(max(known-delay, laterWait), firstWait)
 		if how == simCutBody && delay < 10*time.Second {
 			// The first three zips may break before their node knows of the outage. Such a zip is requested
-			// without Range for another retry window. Later ones must end sooner.
-			limit = 2*retry.DefaultWindow + laterWait
+			// without Range for another half of a retry window. Later ones must end sooner.
+			limit = retry.DefaultWindow*3/2 + laterWait
 		}
 
 		clients.Go(func() {
