@@ -5,7 +5,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -41,6 +43,8 @@ type Proposer struct {
 
 	// lastAccepted maps a peer's id to the time of its last proposal that found no entry stalled.
 	lastAccepted sync.Map
+	// overdue counts the voters' proposals that have been arriving for longer than symptomInterval.
+	overdue atomic.Int32
 }
 
 // commit is like [Proposer.propose], for commands that need no acknowledgements of stored blobs and
@@ -247,6 +251,20 @@ func (p *Proposer) awaitLocalResult(ctx context.Context, c catalog.Command, r ca
 	}
 	r.Manifest = manifest
 	return r, r.Err
+}
+
+// Receive calls read, which reads a request that contains the proposal of the peer sender. If a voter's
+// takes longer than symptomInterval, the leader tests its links; see [linkWatch].
+func (p *Proposer) Receive(sender string, read func() ([]byte, error)) ([]byte, error) {
+	if slices.Contains(p.core.voters(), sender) {
+		timer := time.AfterFunc(symptomInterval, func() { p.overdue.Add(1) })
+		defer func() {
+			if !timer.Stop() {
+				p.overdue.Add(-1)
+			}
+		}()
+	}
+	return read()
 }
 
 // Accept handles a proposal that a peer has forwarded, and returns the encoded response. sender is

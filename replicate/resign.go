@@ -22,9 +22,10 @@ const (
 // linkWatch makes a leader resign if its links carry heartbeats, but no data. A tunnel that drops
 // large packets does that, and raft would keep such a leader forever.
 //
-// The symptoms are entries that reach no quorum, and status polls that fail. Slow disks and saturated
-// links have the same symptoms, and an election cures neither. So the leader first tests its links,
-// with an exchange that needs no disk and little bandwidth; see [Network.TestLink].
+// The symptoms are entries that reach no quorum, proposals that are slow to arrive, and status polls
+// that fail. Slow disks and saturated links have the same symptoms, and an election cures neither. So
+// the leader first tests its links, with an exchange that needs no disk and little bandwidth; see
+// [Network.TestLink].
 type linkWatch struct {
 	core     *raftCore
 	config   *Config
@@ -66,12 +67,14 @@ func (w *linkWatch) run(ctx context.Context) {
 // needsTest is also true for a leader that has resigned before, because only a test ends its backoff.
 func (w *linkWatch) needsTest() bool { return w.hasSymptom() || !w.backoff.lastAttempt.IsZero() }
 
-// hasSymptom reports whether an entry has stayed uncommitted since the last call, or polls fail.
+// hasSymptom reports whether an entry has stayed uncommitted since the last call, a proposal is
+// overdue, or polls fail. A stalled proposal blocks its sender's polls too, but only until the sender
+// reconnects. The leader can miss those failures.
 func (w *linkWatch) hasSymptom() bool {
 	isStalled := w.core.raft.CommitIndex() < min(w.lastIndex, w.core.raft.LastIndex())
 	w.lastIndex = w.core.raft.LastIndex()
 
-	return isStalled || w.pollsFail()
+	return isStalled || w.proposer.overdue.Load() > 0 || w.pollsFail()
 }
 
 // pollsFail reports whether a voter responds to heartbeats while status polls fail.
@@ -130,7 +133,8 @@ func (c *raftCore) isQuorum(holds func(id string) bool) bool {
 //
 // If no failed test has even connected, a firewall may block all new connections, including those of
 // an election. Stalled entries are then no reason, because they can use the heartbeats' connections.
-// Failed polls are, because proposals need the same connections as polls.
+// Nor are overdue proposals, which may be only slow. Failed polls are, because proposals need the same
+// connections as polls.
 func (w *linkWatch) awaitReasonToResign(ctx context.Context, losesData bool) bool {
 	ctx, cancel := context.WithTimeout(ctx, linkTestTime)
 	defer cancel()

@@ -27,7 +27,7 @@ type RaftLog struct {
 // cannot start until the leader answers these, so handle is called as soon as the catalog is open.
 func (l *RaftLog) handle() {
 	l.Link.Handle("POST /v1/propose", Answering(func(r *http.Request) ([]byte, error) {
-		b, err := ReadBody(r, maxProposal)
+		b, err := l.readProposal(r, maxProposal)
 		if err != nil {
 			return nil, err
 		}
@@ -45,6 +45,11 @@ func (l *RaftLog) handle() {
 
 // maxProposal is the maximum size in bytes of a proposal that is forwarded to the leader.
 const maxProposal = 1 << 20
+
+// readProposal is [ReadBody] for a request that contains a proposal.
+func (l *RaftLog) readProposal(r *http.Request, limit int64) ([]byte, error) {
+	return l.Replica.Proposer.Receive(peer.From(r).Node, func() ([]byte, error) { return ReadBody(r, limit) })
+}
 
 // Sync blocks until this node has applied everything that was committed before the call.
 func (l *RaftLog) Sync(ctx context.Context) error {

@@ -220,7 +220,7 @@ func (s *server) storeTiles(r *http.Request) ([]byte, error) {
 
 // publish handles the requests that [Publisher.publishWithTiles] sends.
 func (s *server) publish(r *http.Request) ([]byte, error) {
-	b, err := ReadBody(r, maxSentTiles+maxManifest+maxProposal)
+	b, err := s.puller.raft.readProposal(r, maxSentTiles+maxManifest+maxProposal)
 	if err != nil {
 		return nil, err
 	}

@@ -13,6 +13,7 @@ import (
 	"modmirror/cmd/internal/config"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/task"
+	"modmirror/mirror/mirrortest/memnet"
 	"modmirror/mirror/mirrortest/poll"
 )
 
@@ -173,6 +174,73 @@ func TestLeaderThatLosesLargePacketsIsReplaced(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A leader that waited for the follower's polls to fail would need 17 s to a minute.
+func TestLeaderResignsAfterOneLinkTestIfAProposalStalls(t *testing.T) {
+	inZones(t, 1, nil, func(z *zones) {
+		lead, x, _ := z.roles()
+		z.sleep(15 * time.Second) // longer than the pause after a link test during the start
+		z.dropLarge(lead, 0, 8000)
+
+		go z.proposeLarge(x)
+		z.sleep(13 * time.Second)
+		if lead.serving().n.replica.ResignedFor() == 0 {
+			z.t.Error("the leader has not resigned 13 s after a proposal stalled")
+		}
+
+		z.net.heal()
+		z.awaitAll()
+	})
+}
+
+func TestLeaderStaysIfAProposalIsLateForAnotherReason(t *testing.T) {
+	for name, fault := range map[string]func(z *zones, lead, sender *simNode){
+		"only the sender's link loses large packets": func(z *zones, lead, sender *simNode) {
+			z.dropLarge(sender, 8000, 0)
+		},
+		"the link into the leader is slow": func(z *zones, lead, sender *simNode) {
+			o := z.others(lead)
+			z.net.wires.Narrow(memnet.Shape{Rate: 2500}, way{o[0].ip, lead.ip}.link(), way{o[1].ip, lead.ip}.link())
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inZones(t, 1, nil, func(z *zones) {
+				lead, x, _ := z.roles()
+				z.sleep(5 * time.Second)
+				fault(z, lead, x)
+
+				go z.proposeLarge(x)
+				z.sleep(time.Minute)
+				if lead.serving().n.replica.ResignedFor() > 0 {
+					z.t.Error("the leader has resigned")
+				}
+
+				z.net.heal()
+				z.awaitAll()
+			})
+		})
+	}
+}
+
+// The voters commit their small entries, and no other leader would get the replica's large one.
+func TestLeaderStaysIfOnlyTheProposalOfAReplicaStalls(t *testing.T) {
+	inZones(t, 2, nil, func(z *zones) {
+		z.sleep(15 * time.Second)
+		term := z.term()
+		for _, n := range z.nodes {
+			z.dropLarge(n, 8000, 8000)
+		}
+
+		go z.proposeLarge(z.named("a2"))
+		z.sleep(time.Minute)
+		if got := z.term(); got != term {
+			z.t.Errorf("the term is %d, want %d", got, term)
+		}
+
+		z.net.heal()
+		z.awaitAll()
+	})
 }
 
 // The leader cannot connect to the restarted follower, so only the other one reports to it.
