@@ -219,6 +219,8 @@ func TestRottenBlobInCluster(t *testing.T) {
 	s.WaitFor("healed blob", func() bool { return harness.IntactBlob(files[0]) }, n.Output)
 	// The node counts a repair after the file is in place.
 	waitPageContains(harness.PolicySite{Cluster: s}, n.Process, "/metrics", `modmirror_mirror_healed_blobs_total{from="peer"} 1`)
+	// The background repair may still download its own copy, which would replace the file damaged below.
+	waitPageContains(harness.PolicySite{Cluster: s}, n.Process, "/metrics", "\nmodmirror_blobs_missing 0\n")
 
 	scrub := []string{"scrub", "--peer", n.Peer, "--cluster-token-file", s.Token}
 	if out, code := s.Site.RunWithExitCode(scrub...); code != 0 { // otherwise the node's own first scrub may find the damage made below
