@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
@@ -103,7 +104,8 @@ func TestOperations(t *testing.T) {
 // The labels are a fixed set, so a client cannot create a series.
 func TestMetrics(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t, func(c *setup) {
+		// A download runs beside the checksum lookup, and is a stage of the ingest only if it ends later.
+		g := newRig(t, slowUpstream(time.Second), func(c *setup) {
 			c.Pages = http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "page") })
 		})
 		for _, p := range []string{helloPath + "list", helloPath + "v1.0.0.info", helloPath + "v1.0.0.info", helloPath + "v0.9.0.mod", "/x%00", "/nope", "/", "/healthz"} {
