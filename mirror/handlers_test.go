@@ -104,7 +104,7 @@ func TestOperations(t *testing.T) {
 // The labels are a fixed set, so a client cannot create a series.
 func TestMetrics(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		// A download runs beside the checksum lookup, and is a stage of the ingest only if it ends later.
+		// A failed download is a stage of the ingest only if it outlasts the checksum lookup.
 		g := newRig(t, slowUpstream(time.Second), func(c *setup) {
 			c.Pages = http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "page") })
 		})

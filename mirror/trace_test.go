@@ -14,6 +14,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/report/requests"
+	"modmirror/mirror/store/gate"
 )
 
 // slowUpstream is an option of a rig whose downloads begin after a delay.
@@ -126,6 +127,24 @@ func TestIngestMetricCountsTheWaitForTheFirstByte(t *testing.T) {
 		}
 		if seconds["download"] != 8 || seconds["record"] != 0 {
 			t.Errorf("the stages have %v, want 8 seconds of download", seconds)
+		}
+	})
+}
+
+type slowChecksums struct{ gate.Checksums }
+
+func (s slowChecksums) Record(ctx context.Context, m module.Version) (artifact.Record, error) {
+	time.Sleep(time.Second)
+	return s.Checksums.Record(ctx, m)
+}
+
+func TestIngestMetricCountsDownloadThatEndsDuringLookup(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newRig(t, noLookAhead, func(c *setup) { c.Checksums = slowChecksums{c.Checksums} })
+		g.want(helloPath+"v1.0.0.mod", 200, "")
+
+		if n := g.metric("ingest_seconds", "download"); n != 1 {
+			t.Errorf("stage download observed %v times, want 1", n)
 		}
 	})
 }

@@ -49,6 +49,13 @@ func (g *Gate) measure(ctx context.Context) (_ context.Context, end func()) {
 				stages[stage] += step.Took
 			}
 		}
+
+		// A download that ends during the checksum lookup causes no wait, but must count towards the mean.
+		_, isChecked := stages["check"]
+		if _, hasWaited := stages["download"]; isChecked && !hasWaited {
+			stages["download"] = 0
+		}
+
 		for stage, took := range stages {
 			g.stageSeconds.WithLabelValues(stage).Observe(took.Seconds())
 		}
