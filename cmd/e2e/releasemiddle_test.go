@@ -13,7 +13,8 @@ import (
 // first and the last.
 func init() {
 	recentReleases = append(recentReleases, harness.ThirdRelease, harness.FourthRelease, harness.FifthRelease,
-		harness.SixthRelease, harness.SeventhRelease, harness.EighthRelease, harness.NinthRelease, harness.TenthRelease)
+		harness.SixthRelease, harness.SeventhRelease, harness.EighthRelease, harness.NinthRelease, harness.TenthRelease,
+		harness.EleventhRelease)
 }
 
 func TestRollingUpgradeFromSecondRelease(t *testing.T) {

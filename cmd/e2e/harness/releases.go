@@ -29,8 +29,9 @@ const (
 	NinthRelease    = "13c95b1b" // adds feature level 24 and the rollback window
 	TenthRelease    = "21f4ddc9" // adds resumed transfers, and reports of their progress between nodes
 	EleventhRelease = "91e0178a" // bounds the memory of heavy loads
+	TwelfthRelease  = "45506fc3" // adds the list of slow requests, and traces
 
-	LastRelease = EleventhRelease
+	LastRelease = TwelfthRelease
 	lastLevel   = 24 // the feature level of LastRelease
 )
 
