@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -17,7 +18,9 @@ const Primary = "primary"
 // has no trace, and may be used all the same.
 type Call struct {
 	span     *Span
+	origin   Origin
 	node, id string
+	source   Kind      // what the other node's Server-Timing means by "source"
 	began    time.Time // guarded by mu
 	reported []Step    // from the response; guarded by mu
 }
@@ -31,7 +34,8 @@ func BeginCall(ctx context.Context, node string, h http.Header) *Call {
 	}
 
 	now := time.Now()
-	c := &Call{node: node, id: fmt.Sprintf("%016x", rand.Uint64()|1), began: now} // an id is never 0
+	c := &Call{origin: t.origin, node: node, source: t.source(), began: now}
+	c.id = fmt.Sprintf("%016x", rand.Uint64()|1) // an id is never 0
 	c.span = t.begin(label{kind: Node, call: c}, nil, now)
 
 	if o := t.origin; o.ID != "" {
@@ -41,8 +45,30 @@ func BeginCall(ctx context.Context, node string, h http.Header) *Call {
 		}
 		h.Set(IDHeader, o.ID)
 		h.Set(parentHeader, "00-"+o.TraceID()+"-"+c.id+"-"+flags)
+		if o.IsBackground && o.Parent == "" {
+			h.Set(backgroundHeader, "true")
+		}
 	}
 	return c
+}
+
+// BeginPull begins an edge's download from its primary mirror. If a [Call] within that step reports
+// a wait for the module's source, the wait gets the kind source. The caller must end the step.
+func BeginPull(ctx context.Context, source Kind) *Span {
+	return from(ctx).begin(label{kind: Pull, source: source}, nil, time.Time{})
+}
+
+// source returns the source of the innermost running [BeginPull], or else [Upstream].
+func (t *Trace) source() Kind {
+	mu.Lock()
+	defer mu.Unlock()
+
+	for _, s := range slices.Backward(t.open) {
+		if s.label.source != "" {
+			return s.label.source
+		}
+	}
+	return Upstream
 }
 
 // End ends the wait. If the response has a Server-Timing header, that explains the wait. The response
@@ -53,7 +79,7 @@ func (c *Call) End(resp *http.Response) {
 	}
 
 	if resp != nil {
-		c.report(parseTiming(strings.Join(resp.Header[TimingHeader], ",")))
+		c.report(parseTiming(strings.Join(resp.Header[TimingHeader], ","), c.source))
 	}
 	c.span.End()
 }
@@ -106,7 +132,7 @@ func Timing(steps []Step) string {
 
 // parseTiming returns the waits for other hosts in a result of [Timing]. It ignores all else, because
 // a load balancer may add metrics of its own.
-func parseTiming(header string) (steps []Step) {
+func parseTiming(header string, source Kind) (steps []Step) {
 	millis := map[string]time.Duration{}
 	for metric := range strings.SplitSeq(header, ",") {
 		name, value, _ := strings.Cut(strings.TrimSpace(metric), ";dur=")
@@ -117,6 +143,6 @@ func parseTiming(header string) (steps []Step) {
 
 	return []Step{
 		{Kind: SumDB, Took: millis["sumdb"] * time.Millisecond},
-		{Kind: Upstream, Took: millis["source"] * time.Millisecond},
+		{Kind: source, Took: millis["source"] * time.Millisecond},
 	}
 }

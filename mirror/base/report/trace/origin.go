@@ -13,8 +13,9 @@ import (
 
 // The headers that carry an [Origin].
 const (
-	IDHeader     = "X-Request-Id"
-	parentHeader = "Traceparent"
+	IDHeader         = "X-Request-Id"
+	parentHeader     = "Traceparent"
+	backgroundHeader = "Modmirror-Background"
 )
 
 // Origin holds the ids of a request. Nodes exchange it as JSON.
@@ -25,6 +26,10 @@ type Origin struct {
 	Trace   string `json:"trace,omitempty"`  // 32 hexadecimal digits
 	Parent  string `json:"parent,omitempty"` // the caller's span; 16 hexadecimal digits
 	Sampled bool   `json:"sampled,omitempty"`
+
+	// IsBackground is true for work that no client has requested, and for its calls to other nodes.
+	// No node exports the Parent of such a call.
+	IsBackground bool `json:"-"`
 }
 
 // ReadOrigin returns the ids of a request. Its id is its X-Request-Id if that is safe to log, or else
@@ -33,6 +38,7 @@ func ReadOrigin(h http.Header) (o Origin) {
 	if p := Traceparent(h); p != "" {
 		flags, _ := strconv.ParseUint(p[53:], 16, 8) // Traceparent has checked the digits
 		o = Origin{ID: p[3:35], Trace: p[3:35], Parent: p[36:52], Sampled: flags&1 != 0}
+		o.IsBackground = h[backgroundHeader] != nil
 	}
 
 	if v := h[IDHeader]; len(v) == 1 && IsValidID(v[0]) {

@@ -12,6 +12,7 @@ type Kind string
 
 // The kinds of steps.
 const (
+	Balancer Kind = "balancer" // a load balancer, before this node began to serve the request
 	Queue    Kind = "queue"    // a free slot, or memory
 	SumDB    Kind = "sumdb"    // a checksum database
 	Upstream Kind = "upstream" // a module proxy
@@ -21,7 +22,7 @@ const (
 	Copy     Kind = "copy"     // the copies of a new blob on other nodes
 	Commit   Kind = "commit"   // the Raft log
 	Node     Kind = "node"     // another node, or the primary mirror
-	Pull     Kind = "pull"     // a stored blob from another node or the bucket
+	Pull     Kind = "pull"     // a stored blob from another node, the bucket or the primary mirror
 	Retry    Kind = "retry"    // the pause before another attempt
 	Client   Kind = "client"   // the transfer to or from the client
 	Other    Kind = "other"    // the time outside all other steps
@@ -41,6 +42,8 @@ type Step struct {
 	// that request when the step began.
 	Call   string        `json:"call,omitempty"`
 	Offset time.Duration `json:"offset,omitempty"`
+	// CallTrace is the W3C trace id under which a joined call was made.
+	CallTrace string `json:"-"`
 }
 
 // Explain replaces a wait for another node with that node's steps during the wait. Time that these do
@@ -68,7 +71,7 @@ func (s Step) Explain(remote []Step) (steps []Step) {
 // Name returns a text such as "sumdb", "sumdb@n2" or "node n2".
 func (s Step) Name() string {
 	switch {
-	case s.Node == "":
+	case s.Node == "" || s.Kind == Balancer:
 		return string(s.Kind)
 	case s.Kind == Node:
 		return "node " + s.Node

@@ -10,7 +10,8 @@
 //
 // Concurrent work gets a trace of its own from [Branch], and shared work gets one from a [Group]. A
 // request has the steps of such work only while it waits for it; see [Follow]. The wait for another
-// node is a [Call], whose details stay on that node.
+// node is a [Call], whose details stay on that node. If a request needs two things at once, the time
+// belongs to the one that ends last; see [Overlap].
 package trace
 
 import (
@@ -39,8 +40,9 @@ type Trace struct {
 	watcher   Watcher // may be nil
 	hasWaited atomic.Bool
 
-	open      []*Span // the running steps, in the order in which they began
-	followers []*Span // the waits of other traces for this one
+	open      []*Span  // the running steps, in the order in which they began
+	followers []*Span  // the waits of other traces for this one
+	overlap   *Overlap // may be nil
 	current   label
 	since     time.Time // when current began
 	ended     []segment
@@ -51,9 +53,11 @@ type Watcher interface{ BeginsToWait() }
 
 // label says what a trace is waiting for. The zero label stands for [Other].
 type label struct {
-	kind   Kind
-	call   *Call  // set for [Node]
-	joined string // see [Step.Joined]
+	kind    Kind
+	call    *Call  // set for [Node]
+	joined  string // see [Step.Joined]
+	source  Kind   // see [BeginPull]
+	overlap *Overlap
 }
 
 // segment is a period with one label.
@@ -100,7 +104,7 @@ func ID(ctx context.Context) string { return originOf(ctx).ID }
 
 // Background returns a context for work that no client has requested. Its id begins with name.
 func Background(ctx context.Context, name string) context.Context {
-	return With(ctx, newTrace(Origin{ID: name + "-" + newID()}))
+	return With(ctx, newTrace(Origin{ID: name + "-" + newID(), IsBackground: true}))
 }
 
 // Branch returns a context for work that runs beside the work in ctx. Its trace has the same ids, but
@@ -181,9 +185,10 @@ func (s *Span) copyLabel() {
 
 // update ends the current segment if the innermost step has changed, and informs the followers.
 func (t *Trace) update(now time.Time) {
-	var next label
+	next := label{overlap: t.overlap}
 	for _, s := range slices.Backward(t.open) {
-		next = label{kind: s.label.kind, call: s.label.call, joined: cmp.Or(next.joined, s.label.joined)}
+		next.kind, next.call = s.label.kind, s.label.call
+		next.joined, next.overlap = cmp.Or(next.joined, s.label.joined), cmp.Or(next.overlap, s.label.overlap)
 		if next.kind != "" {
 			break
 		}
@@ -226,18 +231,46 @@ func addSegment(all []segment, s segment) []segment {
 func (t *Trace) Steps(now time.Time) []Step {
 	mu.Lock()
 	defer mu.Unlock()
+	return t.steps(now)
+}
 
-	last := segment{label: t.current, began: t.since, took: max(now.Sub(t.since), 0)}
-	var steps []Step
-	for _, s := range append(slices.Clip(t.ended), last) {
-		step := Step{Kind: cmp.Or(s.kind, Other), Took: s.took, Joined: s.joined}
-		if s.call == nil {
-			steps = append(steps, step)
-			continue
+// steps is [Trace.Steps] for a caller that holds mu.
+func (t *Trace) steps(now time.Time) (steps []Step) {
+	for _, s := range t.segments(now) {
+		if s.overlap != nil && s.overlap.isLonger {
+			steps = append(steps, s.overlap.stepsDuring(s, now)...)
+		} else {
+			steps = append(steps, s.steps()...)
 		}
-
-		step.Node, step.Call, step.Offset = s.call.node, s.call.id, max(s.began.Sub(s.call.began), 0)
-		steps = append(steps, step.Explain(s.call.reported)...)
 	}
 	return steps
+}
+
+// Stages is like [Trace.Steps], but keeps the steps that a longer [Overlap] would replace.
+func (t *Trace) Stages(now time.Time) (steps []Step) {
+	mu.Lock()
+	defer mu.Unlock()
+
+	for _, s := range t.segments(now) {
+		steps = append(steps, s.steps()...)
+	}
+	return steps
+}
+
+// segments returns the ended segments and the current one. The caller holds mu.
+func (t *Trace) segments(now time.Time) []segment {
+	return append(slices.Clip(t.ended), segment{label: t.current, began: t.since, took: max(now.Sub(t.since), 0)})
+}
+
+func (s segment) steps() []Step {
+	step := Step{Kind: cmp.Or(s.kind, Other), Took: s.took, Joined: s.joined}
+	if s.call == nil {
+		return []Step{step}
+	}
+
+	step.Node, step.Call, step.Offset = s.call.node, s.call.id, max(s.began.Sub(s.call.began), 0)
+	if s.joined != "" {
+		step.CallTrace = s.call.origin.TraceID()
+	}
+	return step.Explain(s.call.reported)
 }

@@ -233,3 +233,56 @@ func TestCalledNodeContinuesTheTrace(t *testing.T) {
 		t.Errorf("the other node reads %+v, want %+v", got, want)
 	}
 }
+
+func TestOverlapBelongsToTheWaitThatEndsLast(t *testing.T) {
+	for name, tt := range map[string]struct {
+		lookup, download time.Duration
+		want, wantStages string
+	}{
+		"a longer download": {6, 8, "upstream 8s first", "sumdb 6s, upstream 2s"},
+		"a longer lookup":   {8, 6, "sumdb 8s first", "sumdb 8s"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				ctx, first := request("first")
+				joinedCtx, joined := request("second")
+				defer Follow(joinedCtx, first).End()
+
+				branchCtx, branch := Branch(ctx)
+				overlap := BeginOverlap(ctx, branch)
+				go spend(branchCtx, Upstream, tt.download)
+				spend(ctx, SumDB, tt.lookup)
+				overlap.End(tt.download > tt.lookup)
+
+				defer Follow(ctx, branch).End()
+				time.Sleep(max(tt.download-tt.lookup, 0) * time.Second)
+				wantSteps(t, Totals(joined.Steps(time.Now())), tt.want)
+				wantSteps(t, first.Stages(time.Now()), tt.wantStages)
+			})
+		})
+	}
+}
+
+func TestPullNamesTheSourceOfThePrimary(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, trace := request("a")
+		defer BeginPull(ctx, Git).End()
+
+		call := BeginCall(ctx, Primary, http.Header{})
+		time.Sleep(5 * time.Second)
+		call.End(&http.Response{Header: http.Header{TimingHeader: {"source;dur=5000"}}})
+		time.Sleep(2 * time.Second)
+
+		wantSteps(t, trace.Steps(time.Now()), "git@primary 5s, pull 2s")
+	})
+}
+
+func TestOnlyFirstCallOfBackgroundWorkHasNoParent(t *testing.T) {
+	first, second := http.Header{}, http.Header{}
+	BeginCall(Background(t.Context(), "prefetch"), "n2", first).End(nil)
+	BeginCall(With(t.Context(), newTrace(ReadOrigin(first))), "n3", second).End(nil)
+
+	if a, b := ReadOrigin(first), ReadOrigin(second); !a.IsBackground || b.IsBackground {
+		t.Errorf("the nodes read %+v and %+v, want IsBackground only in the first", a, b)
+	}
+}
