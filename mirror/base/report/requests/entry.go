@@ -20,7 +20,7 @@ const HiddenPath = "(private)"
 type Entry struct {
 	trace.Origin
 	Start time.Time     `json:"start"` // by the clock of the node that keeps the entry
-	Took  time.Duration `json:"took"`
+	Took  time.Duration `json:"took"`  // with the time at a load balancer
 
 	// Client is the name under which the ledger records the client, or else its address.
 	Client  string `json:"client,omitempty"`
@@ -30,6 +30,10 @@ type Entry struct {
 
 	Method string `json:"method,omitempty"`
 	Path   string `json:"path"` // may name a private module
+	// Module is the requested module, if only some clients may read it.
+	Module    string `json:"module,omitempty"`
+	IsProxied bool   `json:"proxied,omitempty"` // the request has come through a proxy
+	IsHTTPS   bool   `json:"-"`
 	Result
 
 	Running bool         `json:"running,omitempty"` // the last step is still running
@@ -41,6 +45,10 @@ type Result struct {
 	Status int    `json:"status,omitempty"` // 0 if the client got no response, and for a node's request
 	Failed bool   `json:"failed,omitempty"` // also if it was refused or cut off, but not for a 404
 	Err    string `json:"err,omitempty"`    // after a retry that succeeded, the first error
+	Reason string `json:"reason,omitempty"` // what the response has told the client about Err
+
+	// Owner names the client of a rejected credential, if that is known.
+	Owner string `json:"-"`
 }
 
 // End returns when the request ended. For a running request, that is when the entry was made.
@@ -48,11 +56,11 @@ func (e *Entry) End() time.Time { return e.Start.Add(e.Took) }
 
 // size returns an upper bound for the memory of a kept entry, in bytes.
 func (e *Entry) size() int {
-	const entryBytes, stepBytes = 640, 96 // with the client's share of the list
+	const entryBytes, stepBytes = 768, 112 // with the client's share of the list
 	texts := len(e.ID) + len(e.Trace) + len(e.Parent) + len(e.Client) + len(e.Address) + len(e.For) +
-		len(e.Method) + len(e.Path) + len(e.Err)
+		len(e.Method) + len(e.Path) + len(e.Module) + len(e.Err) + len(e.Reason)
 	for _, s := range e.Steps {
-		texts += len(s.Node) + len(s.Joined) + len(s.Call)
+		texts += len(s.Node) + len(s.Joined) + len(s.Call) + len(s.CallTrace)
 	}
 	return entryBytes + cap(e.Steps)*stepBytes + texts + texts/4 // the allocator rounds sizes up
 }

@@ -6,6 +6,7 @@
 package requests
 
 import (
+	"container/heap"
 	"context"
 	"maps"
 	"net/http"
@@ -39,13 +40,17 @@ type List struct {
 	mu      sync.Mutex
 	running map[*Request]bool
 	clients map[string]*client // by name
+	largest clientHeap         // the same clients
 	bytes   int
+	swept   time.Time // when expired entries were last dropped
 	// displaced is like [client.displaced], for all clients that have no entry left.
 	displaced time.Time
 }
 
 // client holds the entries of one client, oldest first. It has at least one.
 type client struct {
+	name      string
+	index     int // in [List.largest]
 	entries   []*Entry
 	bytes     int
 	displaced time.Time // when the newest request ended that was dropped for lack of room
@@ -59,37 +64,44 @@ func NewList(c Config) *List {
 // IsExporting reports whether the list has a use for sampled requests.
 func (l *List) IsExporting() bool { return l.config.Export != nil }
 
+// keep adds an entry to the share of the named client.
 func (l *List) keep(e Entry, name string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
-	e.Client = name
-	c := l.clients[name]
-	if c == nil {
-		c = &client{}
+	c, isKnown := l.clients[name]
+	if !isKnown {
+		c = &client{name: name}
 		l.clients[name] = c
 	}
 	c.entries = append(c.entries, &e)
 	c.bytes += e.size()
 	l.bytes += e.size()
+	if isKnown {
+		heap.Fix(&l.largest, c.index)
+	} else {
+		heap.Push(&l.largest, c)
+	}
 
+	if l.bytes > MaxBytes && time.Since(l.swept) >= sweepEvery {
+		l.dropExpired()
+	}
 	for l.bytes > MaxBytes {
-		l.dropOldest(l.nextToLose())
+		l.dropOldest(l.largest[0])
 	}
 }
 
-// nextToLose returns a client with an expired entry, or else the client that holds most.
-func (l *List) nextToLose() (largest *client) {
-	expiry := time.Now().Add(-Keep)
+// sweepEvery limits how often a full list looks for expired entries, which visits every client.
+const sweepEvery = time.Minute
+
+func (l *List) dropExpired() {
+	l.swept = time.Now()
+	expiry := l.swept.Add(-Keep)
 	for _, c := range l.clients {
-		if c.entries[0].End().Before(expiry) {
-			return c
-		}
-		if largest == nil || c.bytes > largest.bytes {
-			largest = c
+		for len(c.entries) > 0 && c.entries[0].End().Before(expiry) {
+			l.dropOldest(c)
 		}
 	}
-	return largest
 }
 
 func (l *List) dropOldest(c *client) {
@@ -101,11 +113,43 @@ func (l *List) dropOldest(c *client) {
 	c.displaced = e.End()
 
 	if len(c.entries) == 0 {
-		delete(l.clients, e.Client)
+		heap.Remove(&l.largest, c.index)
+		delete(l.clients, c.name)
 		if c.displaced.After(l.displaced) {
 			l.displaced = c.displaced
 		}
+		return
 	}
+	heap.Fix(&l.largest, c.index)
+}
+
+// clientHeap implements [heap.Interface]. Its first client holds most bytes, and of equals the oldest entry.
+type clientHeap []*client
+
+func (h clientHeap) Len() int { return len(h) }
+
+func (h clientHeap) Less(i, j int) bool {
+	if h[i].bytes == h[j].bytes {
+		return h[i].entries[0].Start.Before(h[j].entries[0].Start)
+	}
+	return h[i].bytes > h[j].bytes
+}
+
+func (h clientHeap) Swap(i, j int) {
+	h[i], h[j] = h[j], h[i]
+	h[i].index, h[j].index = i, j
+}
+
+func (h *clientHeap) Push(c any) {
+	c.(*client).index = len(*h)
+	*h = append(*h, c.(*client))
+}
+
+func (h *clientHeap) Pop() any {
+	last := len(*h) - 1
+	c := (*h)[last]
+	*h = slices.Delete(*h, last, last+1)
+	return c
 }
 
 // Snapshot is the content of a List. Its times are by this node's clock.

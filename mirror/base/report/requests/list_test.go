@@ -1,8 +1,11 @@
 package requests
 
 import (
+	"cmp"
 	"fmt"
+	"net/http"
 	"runtime"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -78,5 +81,64 @@ func TestNoisyClientDisplacesOnlyItsOwnEntries(t *testing.T) {
 	}
 	if _, ok := s.Displaced["noisy"]; !ok || len(s.Displaced) != 1 || !s.DisplacedAny.IsZero() {
 		t.Errorf("displaced: %v and %v, want only the noisy client", s.Displaced, s.DisplacedAny)
+	}
+}
+
+func TestRejectedTokenIsOneClientFromAnyAddress(t *testing.T) {
+	for name, result := range map[string]Result{
+		"an expired token": {Status: 401, Failed: true, Owner: "token ci"},
+		"a revoked token":  {Status: 401, Failed: true},
+		"too many guesses": {Status: 429, Failed: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			l := NewList(Config{})
+			const quiet = 100
+			for range quiet {
+				begin(l, "quiet", "/").End("/", Result{Failed: true})
+			}
+
+			r := &http.Request{Header: http.Header{"Authorization": {"Bearer old"}}}
+			for i := range 20000 {
+				arrival := Arrival{HTTP: r, Start: time.Now(), Address: fmt.Sprint("address ", i%300)}
+				l.Begin(trace.Origin{}, arrival).End("/", result)
+			}
+
+			entries := l.Snapshot(t.Context()).Entries
+			last := entries[len(entries)-1]
+			if want := cmp.Or(result.Owner, last.Address); last.Client != want {
+				t.Errorf("the client is %q, want %q", last.Client, want)
+			}
+			if got := len(slices.DeleteFunc(entries, func(e Entry) bool { return e.Client != "quiet" })); got != quiet {
+				t.Errorf("another client has %d entries left, want %d", got, quiet)
+			}
+		})
+	}
+}
+
+func TestFullListDropsExpiredEntriesFirst(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := NewList(Config{})
+		for i := range 20000 {
+			begin(l, fmt.Sprint(i), "/").End("/", Result{Failed: true})
+		}
+
+		time.Sleep(Keep + time.Second)
+		for range 1000 {
+			begin(l, "new", "/").End("/", Result{Failed: true})
+		}
+		if got := len(l.Snapshot(t.Context()).Entries); got != 1000 {
+			t.Errorf("got %d entries, want the 1000 new ones", got)
+		}
+	})
+}
+
+func BenchmarkFailedRequest(b *testing.B) {
+	for _, addresses := range []int{1, 20000} {
+		b.Run(fmt.Sprint(addresses, " addresses"), func(b *testing.B) {
+			l := NewList(Config{})
+			for i := 0; b.Loop(); i++ {
+				begin(l, fmt.Sprint(i%addresses), "/").End("/", Result{Status: 401, Failed: true})
+			}
+		})
 	}
 }

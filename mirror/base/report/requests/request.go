@@ -2,7 +2,10 @@ package requests
 
 import (
 	"cmp"
+	"hash/maphash"
 	"net/http"
+	"slices"
+	"strconv"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -28,11 +31,15 @@ const (
 
 // Arrival holds the facts that are known when a request begins. [Entry] explains them.
 type Arrival struct {
-	HTTP    *http.Request // has the client's credential; nil for a node's request
-	Start   time.Time
-	Address string
-	For     string
-	Path    string
+	HTTP               *http.Request // has the client's credential; nil for a node's request
+	Start              time.Time
+	Address            string
+	For                string
+	Path               string
+	Module             string
+	IsProxied, IsHTTPS bool
+
+	AtBalancer time.Duration // the time that the request spent at a load balancer before Start
 }
 
 // Begin returns a Request, which the caller must end.
@@ -68,7 +75,7 @@ func (r *Request) End(path string, result Result) {
 	r.Discard()
 
 	now := time.Now()
-	isKept := result.Failed || now.Sub(r.arrival.Start) >= Slow
+	isKept := result.Failed || r.arrival.AtBalancer+now.Sub(r.arrival.Start) >= Slow
 	if !isKept && !r.Origin().Sampled {
 		return
 	}
@@ -81,10 +88,34 @@ func (r *Request) End(path string, result Result) {
 
 	switch {
 	case result.Status == http.StatusUnauthorized || result.Status == http.StatusTooManyRequests:
-		r.list.keep(e, e.Address) // a flood of wrong tokens must not delay the names of other clients
+		e.Client = cmp.Or(result.Owner, e.Address) // a flood of wrong tokens must not delay the names of other clients
+		r.list.keep(e, r.shareOfRejected(e))
 	case isKept:
-		r.identify(func(client string) { r.list.keep(e, client) })
+		r.identify(func(client string) {
+			e.Client = client
+			r.list.keep(e, client)
+		})
 	}
+}
+
+var credentialSeed = maphash.MakeSeed()
+
+// shareOfRejected returns the name under which a rejected request competes for room in the list. One
+// credential has one share, from however many addresses it comes. All guesses beyond an address's limit
+// have one too.
+func (r *Request) shareOfRejected(e Entry) string {
+	var credential string
+	if r.arrival.HTTP != nil {
+		credential = r.arrival.HTTP.Header.Get("Authorization")
+	}
+
+	switch {
+	case e.Owner != "" || credential == "":
+		return e.Client
+	case e.Status == http.StatusTooManyRequests:
+		return "too many requests"
+	}
+	return "credential " + strconv.FormatUint(maphash.String(credentialSeed, credential), 16)
 }
 
 // entry returns the request's entry, without its client and its result.
@@ -97,7 +128,15 @@ func (r *Request) entry(now time.Time) Entry {
 		Address: strings.Clone(a.Address),
 		For:     a.For,
 		Path:    a.Path,
+		Module:  strings.Clone(a.Module),
 		Steps:   r.Steps(now),
+
+		IsProxied: a.IsProxied,
+		IsHTTPS:   a.IsHTTPS,
+	}
+	if a.AtBalancer > 0 {
+		e.Start, e.Took = e.Start.Add(-a.AtBalancer), e.Took+a.AtBalancer
+		e.Steps = slices.Insert(e.Steps, 0, trace.Step{Kind: trace.Balancer, Took: a.AtBalancer})
 	}
 	if a.HTTP != nil {
 		const maxMethod = 20
