@@ -3,8 +3,8 @@
 //
 // Each setting is a flag, such as --data-dir. It can also be set with the variable
 // MODMIRROR_DATA_DIR, or with the key data-dir in the file. A flag overrides the environment, which
-// overrides the file. A mistake in the file is reported with its line number, even if the setting
-// is overridden:
+// overrides the file. Only the entries of [Private] add up. A mistake in the file is reported with
+// its line number, even if the setting is overridden:
 //
 //	config file modmirror.yaml:3: unknown setting "upstraem" (did you mean upstream?)
 //
@@ -107,14 +107,18 @@ func SetFromEnv(fs *pflag.FlagSet) error {
 	var errs []error
 	fs.VisitAll(func(f *pflag.Flag) {
 		v := os.Getenv(Variable(f.Name))
-		if v == "" || f.Changed || f.Name == "help" {
+		_, accumulates := f.Value.(*Private)
+		isOverridden := f.Changed && !accumulates
+		if v == "" || isOverridden || f.Name == "help" {
 			return
 		}
 
+		if !f.Changed {
+			SetSource(f, Variable(f.Name))
+		}
 		if err := fs.Set(f.Name, v); err != nil {
 			errs = append(errs, Errorf("%s=%q: %v", Variable(f.Name), v, ValueError(f, err)))
 		}
-		SetSource(f, Variable(f.Name))
 	})
 	return errors.Join(errs...)
 }

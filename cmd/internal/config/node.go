@@ -82,7 +82,7 @@ func (c *Node) commonFlags(fs *pflag.FlagSet) {
 	fs.StringSliceVar(&c.SumDB, "sumdb", []string{"sum.golang.org"},
 		"checksum `databases` to verify with, as in GOSUMDB; queried in order")
 	fs.Var(&c.Private, "private",
-		"refuse modules that match these `patterns`, as in GOPRIVATE; to serve private modules, use the configuration file")
+		"also refuse modules that match these `patterns`, as in GOPRIVATE; to serve private modules, use the configuration file")
 	fs.BoolVar(&c.Offline, "offline", false, "serve stored modules only; contact no upstream or checksum database")
 }
 

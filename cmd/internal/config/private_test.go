@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/spf13/pflag"
+
 	"modmirror/mirror/upstream"
 	"modmirror/mirror/upstream/git"
 )
@@ -131,23 +133,56 @@ func TestPrivateEntriesThatAreRefused(t *testing.T) {
 	}
 }
 
-// A flag or variable may replace plain patterns, but not mappings, whose modules would become
-// public.
-func TestPrivateEntriesAreNotReplaced(t *testing.T) {
-	entries, patterns := "private:\n- a.example\n- {match: b.example, upstream: https://p.example}\n", "private: [a.example]\n"
+// A dropped entry would make its modules public.
+func TestPrivateEntriesAddUp(t *testing.T) {
+	const entries = "private:\n- a.example\n- {match: b.example, upstream: https://p.example}\n"
+	flag := []string{"--private", "c.example"}
+
 	for name, tt := range map[string]struct {
-		args []string
-		env  string
+		args            []string
+		env, file, want string
 	}{
-		"flag":     {args: []string{"--private", "c.example"}},
-		"variable": {env: "c.example"},
+		"flag and entries":      {args: flag, file: entries, want: "a.example,b.example,c.example"},
+		"variable and patterns": {env: "d.example", file: "private: [a.example]", want: "a.example,d.example"},
+		"flag and one value":    {args: flag, file: "private: a.example", want: "a.example,c.example"},
+		"empty flag":            {args: []string{"--private="}, file: "private: [a.example]", want: "a.example"},
+		"all three": {args: flag, env: "d.example", file: "private: [a.example]",
+			want: "a.example,c.example,d.example"},
 	} {
-		env := map[string]string{"MODMIRROR_PRIVATE": tt.env}
-		if _, err := load(t, tt.args, env, entries); !errors.Is(err, ErrUsage) || !strings.Contains(err.Error(), ":1: private: --private or MODMIRROR_PRIVATE is set") {
-			t.Errorf("%s and entries: %v", name, err)
+		c, err := load(t, tt.args, map[string]string{"MODMIRROR_PRIVATE": tt.env}, tt.file)
+		if got := c.Private.String(); err != nil || got != tt.want {
+			t.Errorf("%s: got %q, %v, want %q", name, got, err, tt.want)
 		}
-		if c, err := load(t, tt.args, env, patterns); err != nil || c.Private.String() != "c.example" {
-			t.Errorf("%s and patterns: %q, %v", name, c.Private.String(), err)
+	}
+}
+
+func TestReloadReplacesOnlyThePrivateEntriesOfTheFile(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "modmirror.yaml")
+	write := func(text string) {
+		if err := os.WriteFile(file, []byte("offline: true\n"+text), 0o600); err != nil {
+			t.Fatal(err)
 		}
+	}
+	write("private: [old.example, {match: served.example}]")
+	t.Setenv("MODMIRROR_PRIVATE", "variable.example")
+
+	var running Node
+	fs := pflag.NewFlagSet("", pflag.ContinueOnError)
+	running.Flags(fs)
+	args := []string{"--config", file, "--private", "flag.example", "--data-dir", t.TempDir()}
+	if err := errors.Join(fs.Parse(args), Load(fs, new(Node).Flags)); err != nil {
+		t.Fatal(err)
+	}
+	origin := NewOrigin(fs)
+
+	write("private: [new.example, {match: served.example}]")
+	result, err := origin.Read(running)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	const want = "new.example,served.example,flag.example,variable.example"
+	if got := result.Node.Private; got.String() != want || !got.Modules().IsServed("served.example/m") {
+		t.Errorf("after the reload, the entries are %q, want %q with its source", got.String(), want)
 	}
 }
