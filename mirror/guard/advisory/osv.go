@@ -203,11 +203,13 @@ func (e *entry) advisory() *Advisory {
 	}
 
 	// CWE-506 is the weakness "Embedded Malicious Code".
-	isMalware := func(id string) bool { return strings.HasPrefix(strings.ToUpper(id), "MAL-") }
-	a.Malicious = isMalware(a.ID) || slices.ContainsFunc(e.Aliases, isMalware) ||
+	a.Malicious = IsMalwareID(a.ID) || slices.ContainsFunc(e.Aliases, IsMalwareID) ||
 		bytes.Contains(e.Specific.CWEs, []byte(`"CWE-506"`))
 	return a
 }
+
+// IsMalwareID reports whether the id of an advisory marks it as one about malware.
+func IsMalwareID(id string) bool { return strings.HasPrefix(strings.ToUpper(id), "MAL-") }
 
 // oneLine returns s as a single line of plain text, truncated to limit bytes.
 func oneLine(s string, limit int) string {

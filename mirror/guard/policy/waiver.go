@@ -131,15 +131,25 @@ func (p *Policy) Waives(mv module.Version, keys []string, now time.Time) bool {
 	return true
 }
 
-// waives reports whether r is a waiver that covers the given kind of rule or [exactKey].
+// waives reports whether r is a waiver that covers the given kind of rule or [exactKey]. A waiver
+// that names no rule covers everything but malware, which its author cannot have foreseen.
 func (r *rule) waives(key string) bool {
-	return r.kind == kindWaiver && (r.waivedRule == "" || strings.EqualFold(r.waivedRule, key))
+	if r.kind != kindWaiver {
+		return false
+	}
+	if r.waivedRule == "" {
+		return key != BlockRule && !advisory.IsMalwareID(key)
+	}
+	return strings.EqualFold(r.waivedRule, key)
 }
 
 // waivesAdvisory reports whether r is a waiver that covers the given advisory.
 func (r *rule) waivesAdvisory(a *advisory.Advisory) bool {
 	if r.kind != kindWaiver {
 		return false
+	}
+	if r.waivedRule == "" {
+		return !a.Malicious
 	}
 	if r.waives(kindAdvisories) || a.Has(r.waivedRule) {
 		return true
@@ -155,7 +165,7 @@ func (r *rule) waivesKey(key string) bool {
 	case strings.HasPrefix(key, kindDeny+" "): // the key of one deny rule
 		return r.waives(kindDeny)
 	case strings.ContainsAny(key, "- ") && key != BlockRule: // the key of one advisory
-		return r.waivesAdvisory(&advisory.Advisory{ID: key})
+		return r.waivesAdvisory(&advisory.Advisory{ID: key, Malicious: advisory.IsMalwareID(key)})
 	}
 	return false
 }
