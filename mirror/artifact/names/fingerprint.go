@@ -3,6 +3,7 @@ package names
 import (
 	"crypto/sha256"
 	"fmt"
+	"regexp"
 	"strings"
 )
 
@@ -12,34 +13,61 @@ type Fingerprint struct {
 	// Shape has "?" for each literal character, and at most one "*" in each element. The shape of
 	// *.corp/hr is *?????/??.
 	Shape string `json:"shape"`
-	Hash  string `json:"hash"` // of the literal characters
+	Hash  string `json:"hash"` // of the literal characters in Shape
+
+	// Inner stands for the longest text between two wildcards, such as "secret" in host/*secret*.
+	// A site that ignores this field matches more paths, and never fewer.
+	Inner HashedText `json:"inner,omitzero"`
+
+	// Overrides lists known patterns that seem to be exceptions to this one, because it matches
+	// their text, but are not. For example, host/[ab]* overrides host/*.
+	Overrides []string `json:"overrides,omitempty"`
 }
 
-// Fingerprint returns the fingerprint of p. A pattern such as host/*secret* has none, because it
-// would match all of host.
-func (p Pattern) Fingerprint() (_ Fingerprint, ok bool) {
+// HashedText recognizes a text without naming it.
+type HashedText struct {
+	Length int    `json:"length"`
+	Hash   string `json:"hash"`
+}
+
+// wildcards matches each part of a glob that is not a literal character.
+var wildcards = regexp.MustCompile(charClass.String() + `|\\.|[*?]`)
+
+// Fingerprint returns the fingerprint of p.
+func (p Pattern) Fingerprint() Fingerprint {
 	var shape []string
-	literal := ""
+	var literal, inner string
 	for _, elem := range p.elems {
-		before, star, after := elem, "", ""
 		if elem == anyGit {
-			before, star = "", "*" // a canonical path lacks the suffix
-		} else if i := strings.IndexAny(elem, wildcard); i >= 0 {
-			before, star, after = elem[:i], "*", elem[strings.LastIndexAny(elem, wildcard+"]")+1:]
-			if strings.Trim(elem[i:len(elem)-len(after)], "*?") != "" {
-				return Fingerprint{}, false
+			elem = "*" // a canonical path lacks the suffix
+		}
+
+		texts := wildcards.Split(elem, -1)
+		before, star, after := texts[0], "", ""
+		if last := len(texts) - 1; last > 0 {
+			star, after = "*", texts[last]
+			for _, text := range texts[1:last] {
+				if len(text) > len(inner) {
+					inner = text
+				}
 			}
 		}
 
 		shape = append(shape, strings.Repeat("?", len(before))+star+strings.Repeat("?", len(after)))
 		literal += before + after
 	}
-	return Fingerprint{Shape: strings.Join(shape, "/"), Hash: shortHash(literal)}, true
+
+	f := Fingerprint{Shape: strings.Join(shape, "/"), Hash: shortHash(literal)}
+	if inner != "" {
+		f.Inner = HashedText{Length: len(inner), Hash: shortHash(inner)}
+	}
+	return f
 }
 
 // Match reports whether the pattern of f may match a module path.
 func (f Fingerprint) Match(modulePath string) bool {
-	rest, literal := Canonical(modulePath), ""
+	path := Canonical(modulePath)
+	rest, literal := path, ""
 	for shape := range strings.SplitSeq(f.Shape, "/") {
 		var elem string
 		elem, rest, _ = strings.Cut(rest, "/")
@@ -51,7 +79,21 @@ func (f Fingerprint) Match(modulePath string) bool {
 		}
 		literal += elem[:len(before)] + elem[len(elem)-len(after):]
 	}
-	return shortHash(literal) == f.Hash
+	return shortHash(literal) == f.Hash && f.Inner.isIn(path)
+}
+
+// isIn reports whether s may contain the text. Every string contains the zero HashedText.
+func (h HashedText) isIn(s string) bool {
+	if h.Length <= 0 {
+		return true
+	}
+
+	for end := h.Length; end <= len(s); end++ {
+		if shortHash(s[end-h.Length:end]) == h.Hash {
+			return true
+		}
+	}
+	return false
 }
 
 func shortHash(s string) string {

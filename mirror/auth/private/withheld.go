@@ -11,10 +11,20 @@ import (
 
 // Fingerprints returns those of the bare patterns.
 func (l *List) Fingerprints() (all []names.Fingerprint) {
-	for _, e := range l.load().entries {
-		if f, ok := e.pattern.Fingerprint(); ok && e.strictness() == levelRefused {
-			all = append(all, f)
+	entries := l.load().entries
+	for _, bare := range entries {
+		if bare.strictness() != levelRefused {
+			continue
 		}
+
+		f := bare.pattern.Fingerprint()
+		for _, e := range entries {
+			isKnownToEdge := e.strictness() != levelRefused
+			if isKnownToEdge && f.Match(e.Match) && !e.pattern.Narrower(bare.pattern) {
+				f.Overrides = append(f.Overrides, e.Match)
+			}
+		}
+		all = append(all, f)
 	}
 	return all
 }
@@ -32,7 +42,7 @@ func (l *List) PrimaryMayWithhold(modulePath string) bool {
 
 		// An entry below the bare pattern is an exception to it.
 		e := l.Of(modulePath)
-		return e == nil || !f.Match(e.Match)
+		return e == nil || !f.Match(e.Match) || slices.Contains(f.Overrides, e.Match)
 	})
 }
 
