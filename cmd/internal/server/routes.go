@@ -4,8 +4,6 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus/promhttp"
-
 	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/feature/advisories"
 	"modmirror/cmd/internal/feature/bundle"
@@ -61,7 +59,7 @@ func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 	requiresLogin := func() bool { return n.config.Access.RequireLogin || n.role.requiresLogin() }
 	vulnDB := advisories.VulnDB{Feeds: n.rules.feeds, Guard: n.modules.Guard, RequiresLogin: requiresLogin}
 	feed := index.Handler(m, n.privateModules, n.policyCatalog(), func() error { return n.replica.Histories.Err() })
-	metrics := promhttp.HandlerFor(n.metrics, promhttp.HandlerOpts{})
+	metrics := n.metricsHandler(requiresLogin)
 	warmer := &warm.Handler{Get: m.Get, May: n.logins.Access.May, Refused: n.ledger.Refused, SendError: m.SendError}
 
 	exports := &export.Server{
