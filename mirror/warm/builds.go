@@ -2,6 +2,7 @@ package warm
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	"golang.org/x/mod/module"
@@ -62,6 +63,8 @@ func (r *run) addOptionalBuilds(ctx context.Context) error {
 		case required[mv]:
 		case isNotFound(it.err) || modlist.Check(mv) != nil:
 			r.skip(mv, "it does not exist, and the workspace or list does not select it")
+		case errors.Is(it.err, errNoProxy) && !it.needsZip:
+			r.skip(mv, errNoProxy.Error())
 		case isForbidden(it.err) && !it.needsZip:
 			r.skip(mv, "the workspace or list does not select it, and the mirror refuses it: "+it.err.Error())
 		}

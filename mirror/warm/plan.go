@@ -93,5 +93,8 @@ func (r *run) plan(ctx context.Context) error {
 	}
 
 	r.addSelected()
+	if err := r.markNoProxy(); err != nil {
+		return err
+	}
 	return r.addToolchains(ctx)
 }

@@ -29,6 +29,19 @@ func (m Remote) get(ctx context.Context, req artifact.Request, limit int) ([]byt
 	return m.read(ctx, req.Path(), limit)
 }
 
+// ReadJSON decodes the response to a GET request into v. Its error aborts a run.
+func (m Remote) ReadJSON(ctx context.Context, path string, v any) error {
+	const maxJSON = 4 << 20
+	b, err := m.read(ctx, path, maxJSON)
+	if err == nil {
+		err = json.Unmarshal(b, v)
+	}
+	if err != nil {
+		return fmt.Errorf("read %s: %v", path, err)
+	}
+	return nil
+}
+
 func (m Remote) sums(ctx context.Context, mv module.Version) (s sums, err error) {
 	path := strings.TrimSuffix(requestFor(mv, artifact.Mod).Path(), ".mod")
 	b, err := m.read(ctx, "/prove"+strings.Replace(path, "/@v/", "@", 1), smallResponse)

@@ -3,6 +3,7 @@ package warm
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"path"
@@ -137,7 +138,7 @@ func (r *run) resolveRoot(ctx context.Context, query module.Version) (root, erro
 
 		found, err := r.readRoot(ctx, query, prefix)
 		switch {
-		case isNotFound(err):
+		case isNotFound(err), errors.Is(err, errNoProxy) && noVersionErr != nil:
 			noVersionErr = cmp.Or(noVersionErr, err)
 		case err != nil:
 			return orExactVersion(query, prefix, err)

@@ -28,6 +28,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"modmirror/mirror/artifact/gomod"
+	"modmirror/mirror/auth/private"
 	"modmirror/mirror/warm/modlist"
 )
 
@@ -46,6 +47,12 @@ type Config struct {
 	Platforms []string              // platforms for which toolchains are fetched; see ParsePlatforms
 	Jobs      int                   // number of concurrent fetches; must be at least 1
 	Progress  func(done, total int) // optional; never called concurrently
+
+	// NoProxy has the patterns of GONOPROXY. A run requests a matching module only if the mirror
+	// serves it as a private module. Entries returns the mirror's private entries, and is called
+	// only for such a module.
+	NoProxy string
+	Entries func() (*private.List, error)
 
 	memory *memoryAccount // limits the run's memory use; nil means no limit
 }
@@ -99,6 +106,7 @@ type run struct {
 }
 
 func newRun(c Config) *run {
+	c.Source = checkedSource{Source: c.Source, check: c.checkNoProxy}
 	return &run{
 		Config:    c,
 		items:     map[module.Version]*item{},
@@ -118,6 +126,13 @@ func Run(ctx context.Context, c Config) (Report, error) {
 	}
 	if err := r.requestCommandDirs(ctx); err != nil {
 		return Report{}, err
+	}
+
+	// The go command does not need the mirror for these modules, so they are no failures.
+	for mv, it := range r.items {
+		if errors.Is(it.err, errNoProxy) {
+			r.skip(mv, errNoProxy.Error())
+		}
 	}
 
 	all := slices.Collect(maps.Keys(r.items))

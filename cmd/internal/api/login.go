@@ -67,6 +67,10 @@ type Setup struct {
 	// GOSUMDB is the key of the mirror's own checksum database, or empty if it has none.
 	GOSUMDB string   `json:"gosumdb"`
 	Private []string `json:"private"` // patterns of the private modules that the mirror serves
+	// Public has the patterns of the entries that are exceptions to those in Private.
+	Public []string `json:"public,omitempty"`
+	// NeedsLogin is true if the mirror requires a login and the caller has none. Only SignIn is set then.
+	NeedsLogin bool `json:"needsLogin,omitzero"`
 	// SignIn is true if an OIDC provider is configured. Otherwise users sign in by pasting a token.
 	SignIn bool `json:"signIn"`
 	// Check is a MODULE@VERSION that the caller can download to test its setup, or empty if none

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 
@@ -253,16 +254,34 @@ func noLookupPatterns() string {
 
 // goEnv reads a variable as "go env" does, but works without the go command.
 func goEnv(name string) string {
-	file := os.Getenv("GOENV")
-	if dir, err := os.UserConfigDir(); file == "" && err == nil {
-		file = filepath.Join(dir, "go", "env")
+	userFile := os.Getenv("GOENV")
+	if dir, err := os.UserConfigDir(); userFile == "" && err == nil {
+		userFile = filepath.Join(dir, "go", "env")
+	}
+	if userFile == "off" {
+		userFile = ""
 	}
 
-	value := os.Getenv(name)
-	if value != "" || file == "off" {
-		return value
+	return cmp.Or(os.Getenv(name), readGoEnv(userFile, name), readGoEnv(installedGoEnv(), name))
+}
+
+// installedGoEnv returns the name of the file with the defaults of the Go installation, or "".
+func installedGoEnv() string {
+	if root := os.Getenv("GOROOT"); root != "" {
+		return filepath.Join(root, "go.env")
 	}
 
+	program, err := exec.LookPath("go")
+	if err == nil {
+		program, err = filepath.EvalSymlinks(program)
+	}
+	if err != nil {
+		return ""
+	}
+	return filepath.Join(filepath.Dir(program), "..", "go.env")
+}
+
+func readGoEnv(file, name string) (value string) {
 	text, _ := os.ReadFile(file) // the go command also ignores a file that it cannot read
 	for line := range strings.Lines(string(text)) {
 		if v, ok := strings.CutPrefix(line, name+"="); ok {

@@ -3,18 +3,22 @@ package cli
 import (
 	"cmp"
 	"context"
+	"errors"
 	"net/http"
 	"os"
 	"path"
 	"runtime"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/spf13/cobra"
 	"golang.org/x/mod/module"
 
+	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/client"
 	"modmirror/cmd/internal/config"
+	"modmirror/mirror/auth/private"
 	"modmirror/mirror/base/report/progress"
 	"modmirror/mirror/warm"
 	"modmirror/mirror/warm/modlist"
@@ -29,6 +33,9 @@ go.sum. A file is a go.sum, go.mod, go.work, vendor/modules.txt, or the output o
 go mod graph. A directory stands for all modules, workspaces and -modfile files below it. go@1.26.1
 names a toolchain, and PACKAGE@QUERY a tool, as for go install. Without an argument, or with -, warm
 reads the standard input.
+
+Warm skips a module that matches your GOPRIVATE or GONOPROXY, unless the mirror serves it as a
+private module. Its name would otherwise reach the public upstream.
 
 It needs only the client port, and a token for private modules. The exit code is 1 if a version
 is not stored, a hash differs, or a file or line was skipped because it cannot be read.`,
@@ -47,7 +54,7 @@ is not stored, a hash differs, or a file or line was skipped because it cannot b
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		bar := progress.New(cmd.ErrOrStderr())
-		cfg := warm.Config{Jobs: *jobs, Progress: bar.Versions}
+		cfg := warm.Config{Jobs: *jobs, Progress: bar.Versions, NoProxy: noProxyPatterns()}
 		if err := checkJobs(*jobs); err != nil {
 			return err
 		}
@@ -66,6 +73,7 @@ is not stored, a hash differs, or a file or line was skipped because it cannot b
 		source := warmSource(server, bar)
 		defer source.Host.Close()
 		cfg.Source = source
+		cfg.Entries = sync.OnceValues(func() (*private.List, error) { return privateEntriesOf(cmd.Context(), source) })
 
 		report, err := warm.Run(cmd.Context(), cfg)
 		bar.Done()
@@ -93,6 +101,29 @@ func warmSource(server *client.Server, bar *progress.Bar) warm.Remote {
 	}
 
 	return warm.Remote{Send: send, Host: retryConfig(bar).Host("the mirror at "+server.URL, probe)}
+}
+
+// noProxyPatterns returns the patterns of the modules that the go command names to no proxy.
+func noProxyPatterns() string { return cmp.Or(goEnv("GONOPROXY"), goEnv("GOPRIVATE")) }
+
+// privateEntriesOf returns the private entries that a mirror shows to its clients.
+func privateEntriesOf(ctx context.Context, mirror warm.Remote) (*private.List, error) {
+	var setup api.Setup
+	if err := mirror.ReadJSON(ctx, api.ShowSetup.Path, &setup); err != nil {
+		return nil, err
+	}
+	if setup.NeedsLogin {
+		return nil, errors.New("the mirror requires a valid token; see --token-file")
+	}
+
+	var entries []private.Entry
+	for _, match := range setup.Private {
+		entries = append(entries, private.Entry{Match: match, Served: true})
+	}
+	for _, match := range setup.Public {
+		entries = append(entries, private.Entry{Match: match, Public: true})
+	}
+	return private.New(entries...)
 }
 
 var errNoBuilds = config.Errorf("nothing to warm; name a go.sum, a go.mod, a directory or MODULE@VERSION")

@@ -131,10 +131,15 @@ func (a *Pages) ServeSetup(w http.ResponseWriter, r *http.Request) error {
 	}
 	if anonymous && a.config.Settings.Access.RequireLogin {
 		hasSignIn := len(a.config.Credentials.Issuers.Providers()) > 0
-		return mirror.SendJSON(w, r, api.Setup{Private: []string{}, SignIn: hasSignIn})
+		return mirror.SendJSON(w, r, api.Setup{Private: []string{}, NeedsLogin: true, SignIn: hasSignIn})
 	}
 
 	setup := a.setup(r)
+	for _, e := range a.config.Private.Entries() {
+		if e.Public {
+			setup.Public = append(setup.Public, e.Match)
+		}
+	}
 
 	// Prefer a private module for the download check, because it also proves that the token works.
 	var patterns []string
