@@ -10,8 +10,6 @@ import (
 	"strings"
 	"time"
 
-	"golang.org/x/mod/module"
-
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/guard"
 	"modmirror/mirror/guard/policy"
@@ -136,27 +134,20 @@ func decompress(compressed []byte) ([]byte, error) {
 	return io.ReadAll(io.LimitReader(r, rules.MaxBody))
 }
 
-// removals returns the versions that a site must remove.
+// removalsOf returns the versions that a site must remove, according to rules of the given time.
 //
 // Besides the centre's removals, these include disowned versions: public versions under a private
 // module's path, which the centre's operator has rejected as a stranger's code. The operator may
 // have accepted such a version at first, in which case the site may have stored it as private.
-func (a *signedRules) removals() map[module.Version]artifact.Removal {
-	all := map[module.Version]artifact.Removal{}
-	add := func(m module.Version, at time.Time, reason string) {
-		all[m] = artifact.Removal{Module: m, Time: at, By: byCentre, Reason: reason}
-	}
+func removalsOf(r *rules.Rules, issued time.Time) (all []rules.Refusal) {
+	const reason = "it was published by a stranger, and is not the private module"
 
-	for _, d := range a.rules.Shadowed {
+	for _, d := range r.Shadowed {
 		if !d.Adopted {
-			add(module.Version{Path: d.Module, Version: d.Version}, a.Issued,
-				"it was published by a stranger, and is not the private module")
+			all = append(all, rules.Refusal{Module: d.Module, Version: d.Version, Time: issued, Reason: reason})
 		}
 	}
-	for _, r := range a.rules.Removals {
-		add(r.At(), r.Time, r.Reason)
-	}
-	return all
+	return append(all, r.Removals...)
 }
 
 // nextPolicy returns the command that replaces the stored policy with the centre's. If no change is

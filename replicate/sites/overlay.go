@@ -46,7 +46,7 @@ func (r removalOverlay) Removals(ctx context.Context) ([]artifact.Removal, error
 	all = slices.DeleteFunc(all, isZipReplacement)
 
 	if pending != nil && err == nil {
-		for _, removal := range pending.removals() {
+		for _, removal := range pending.refusals().removalsByVersion() {
 			all = append(all, removal)
 		}
 	}

@@ -42,7 +42,9 @@ Name builds as for modmirror warm: go.sum files, checkouts, lists of versions, o
 after go install. The mirror fetches missing modules and toolchains.
 --since adds all versions that it has stored after an earlier export.
 Each module comes with its whole version list and its retractions. For a refused version, only the
-go.mod is exported. Private versions are left out unless --with-private names them.
+go.mod is exported. Private versions are left out unless --with-private names them. A module that
+matches your GOPRIVATE or GONOPROXY is left out unless the mirror serves it as a private module.
+Every bundle has the removals and malware blocks of the modules that it may name.
 
 The exit code is 1 if a version of a build is left out. The bundle then has the others.`,
 		Example: `  modmirror export /media/usb/week1.tar ~/src --platform linux/amd64,windows/amd64
@@ -61,7 +63,7 @@ The exit code is 1 if a version of a build is left out. The bundle then has the 
 	fs.StringSliceVar(&c.private, "with-private", nil,
 		"include the private modules that match these `patterns`; '*' for all")
 	fs.BoolVar(&c.Rules, "with-rules", false,
-		"include the policy with its advisories, removals and malware blocks")
+		"include the policy with its advisories; it replaces that of the importing mirror")
 	fs.StringVar(&c.split, "split", "", "write several files of at most this `size`, such as 4GB")
 	fs.StringSliceVar(&c.recipients, "recipient", nil,
 		"encrypt for this age or SSH public `key`, or for the keys in a file; repeatable")
@@ -178,6 +180,7 @@ func (c *exportRun) run(cmd *cobra.Command, args []string) error {
 	defer c.Conn.Close()
 
 	c.Progress = bar.Versions
+	c.NoProxy = noProxyPatterns()
 	report, err := export.Run(cmd.Context(), c.Config)
 	bar.Done()
 	if err != nil {

@@ -74,6 +74,7 @@ func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 		Databases: n.storage.databases,
 		Importer:  versions,
 		Site:      n.rules.centreRules,
+		IsPrivate: n.isPrivate,
 		Raft:      n.cluster.Raft,
 	}
 	imports := importer.NewServer(versions, bundles.Prove)
@@ -281,6 +282,7 @@ func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 		handle(bundle.ImportTiles, atFullEdge, bundles.Tiles),
 		handle(bundle.ImportList, atFullEdge, bundles.List),
 		handle(bundle.ImportRules, atFullEdge, bundles.Rules),
+		handle(bundle.ImportRefusals, atFullEdge, bundles.Refusals),
 		handle(bundle.ImportFeed, atFullEdge, bundles.Feed),
 		handle(bundle.StartExport, atFullEdge, exports.State),
 		handle(bundle.RecordExport, atFullEdge, exports.Record),
@@ -290,6 +292,7 @@ func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 		handleHTTP(bundle.ExportZips.Spec, atFullEdge, stream(exports.Zips)),
 		handle(bundle.SignExport, atFullEdge, exports.Sign),
 		handle(bundle.ExportRules, atFullEdge, exports.Rules),
+		handle(bundle.ExportRefusals, atFullEdge, exports.Refusals),
 		handleHTTP(bundle.ExportFeed.Spec, atFullEdge, stream(exports.Feed)),
 		handle(api.Who, atCentre, n.ledger.Who).internalOnly(),
 		handle(api.ListAffected, atCentre, n.ledger.Affected).internalOnly(),

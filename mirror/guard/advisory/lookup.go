@@ -1,6 +1,7 @@
 package advisory
 
 import (
+	"maps"
 	"slices"
 	"strings"
 
@@ -56,6 +57,16 @@ func (s *Feeds) MarksMalware() bool {
 		x := s.Index(source)
 		return x != nil && slices.ContainsFunc(x.all, func(p *packedAdvisory) bool { return p.malicious })
 	})
+}
+
+// Modules returns the canonical paths that the feeds in use have advisories about, in no order.
+func (s *Feeds) Modules() (paths []string) {
+	for source := range *s.active.Load() {
+		if x := s.Index(source); x != nil {
+			paths = slices.AppendSeq(paths, maps.Keys(x.spans))
+		}
+	}
+	return paths
 }
 
 // Names reports whether a feed has an advisory about any version of a module.

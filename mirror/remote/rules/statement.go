@@ -27,6 +27,7 @@ import (
 	"crypto/rand"
 	"crypto/sha256"
 	"encoding/base64"
+	"encoding/binary"
 	"encoding/hex"
 	"errors"
 	"fmt"
@@ -146,10 +147,11 @@ func OpenTrusted(signed []byte) (Statement, error) {
 
 // KeyID returns the hash of the key that signed a note. The note must already have been verified by
 // [Open].
-func KeyID(signed []byte) (id [4]byte) {
+func KeyID(signed []byte) uint32 {
+	var id [4]byte
 	signature, _ := base64.StdEncoding.DecodeString(string(signed[bytes.LastIndexByte(signed, ' ')+1:]))
 	copy(id[:], signature)
-	return id
+	return binary.BigEndian.Uint32(id[:])
 }
 
 // Check returns an error that matches [ErrUnverified] unless st.Digest is the SHA-256 of body.

@@ -10,6 +10,7 @@
 //	MODULE/@v/list, MODULE/@latest
 //	sumdb/NAME/{supported,latest,lookup/MODULE@VERSION,tile/8/…}
 //	rules/{rules.json,rules.sig,advisories/SHA256}
+//	rules/advisories/000…0            in place of the rules: the removals and malware blocks
 //
 // CONTENTS consists of a header followed by the SHA-256, size and name of every later file:
 //

@@ -6,6 +6,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/cmd/internal/api"
+	"modmirror/mirror/auth/private"
 	"modmirror/mirror/remote/rules"
 )
 
@@ -19,17 +20,19 @@ var (
 	ExportZips     = api.Post[[]module.Version, api.Stream]("/v1/export/zips", api.ClusterToken, MaxContents)
 	SignExport     = api.Post[api.Stream, []byte]("/v1/export/sign", api.ClusterToken, 0)
 	ExportRules    = api.Get[api.None, SignedRules]("/v1/export/rules", api.ClusterToken)
+	ExportRefusals = api.Post[RefusalsRequest, rules.Refusals]("/v1/export/refusals", api.ClusterToken, 1<<20)
 	ExportFeed     = api.Get[FeedQuery, api.Stream]("/v1/export/feed", api.ClusterToken)
 )
 
 // The endpoints for the import of a bundle. Package receive has the handlers.
 var (
-	StartImport  = api.Get[api.None, ImportState]("/v1/import/bundles", api.ClusterToken)
-	RecordImport = api.Post[Record, api.None]("/v1/import/bundles", api.ClusterToken, 8<<10)
-	ImportTiles  = api.Post[TileOffer, TileAnswer]("/v1/import/tiles", api.ClusterToken, 8<<20)
-	ImportList   = api.Post[Listing, api.None]("/v1/import/list", api.ClusterToken, 32<<20)
-	ImportRules  = api.Post[RuleOffer, RuleAnswer]("/v1/import/rules", api.ClusterToken, 2*rules.MaxBody)
-	ImportFeed   = api.Post[FeedQuery, api.None]("/v1/import/feed", api.ClusterToken, 0) // the body is the feed
+	StartImport    = api.Get[api.None, ImportState]("/v1/import/bundles", api.ClusterToken)
+	RecordImport   = api.Post[Record, api.None]("/v1/import/bundles", api.ClusterToken, 8<<10)
+	ImportTiles    = api.Post[TileOffer, TileAnswer]("/v1/import/tiles", api.ClusterToken, 8<<20)
+	ImportList     = api.Post[Listing, api.None]("/v1/import/list", api.ClusterToken, 32<<20)
+	ImportRules    = api.Post[RuleOffer, RuleAnswer]("/v1/import/rules", api.ClusterToken, 2*rules.MaxBody)
+	ImportRefusals = api.Post[RefusalsOffer, api.None]("/v1/import/refusals", api.ClusterToken, 2*rules.MaxBody)
+	ImportFeed     = api.Post[FeedQuery, api.None]("/v1/import/feed", api.ClusterToken, 0) // the body is the feed
 )
 
 // ChangesQuery selects the versions that were published after a time in RFC 3339 format.
@@ -52,6 +55,19 @@ type ExportState struct {
 	Key     string    `json:"key"`     // the public key that verifies the bundle's signature
 	Through time.Time `json:"through"` // the catalog contains every change up to this time
 	Earlier Trees     `json:"earlier"`
+	// Private has the mirror's private entries. It is nil only if the node runs 0.10.0 or older.
+	Private []private.Entry `json:"private"`
+}
+
+// RefusalsRequest is the request body of [ExportRefusals].
+type RefusalsRequest struct {
+	Private []string `json:"private"` // patterns of the private modules that may be named
+}
+
+// RefusalsOffer is the request body of [ImportRefusals]. Key has verified the bundle.
+type RefusalsOffer struct {
+	Key      string         `json:"key"`
+	Refusals rules.Refusals `json:"refusals"`
 }
 
 // Changes is a page of the versions that were published after a given time.
@@ -87,6 +103,8 @@ type SignedRules struct {
 	// Partial counts the modules whose findings in Body are incomplete, because their upstream did
 	// not answer all lookups.
 	Partial int `json:"partial,omitzero"`
+	// Private lists the private module paths and patterns that Body and its feeds name.
+	Private []string `json:"private,omitempty"`
 }
 
 // ImportState is the response body of [StartImport].

@@ -28,7 +28,8 @@ const (
 	Tile                      // a Merkle tree tile (Database, Tile)
 	Rules
 	RulesSignature
-	Feed // an advisory feed (Digest)
+	Feed     // an advisory feed (Digest)
+	Refusals // the removals and malware blocks, in a bundle without Rules
 )
 
 // Place is the parsed form of a file name in a bundle. Role determines which other fields are set.
@@ -73,6 +74,9 @@ func (p Place) Name() string {
 		return "rules/rules.sig"
 	case Feed:
 		return feedPrefix + p.Digest.String()
+	case Refusals:
+		// Release 0.10.0 rejects a bundle with an unknown name, but ignores a feed without rules.
+		return feedPrefix + artifact.Digest{}.String()
 	}
 	return ""
 }
@@ -93,7 +97,7 @@ func (p Place) maxSize() int64 {
 		return importer.MaxLookup
 	case Tile:
 		return int64(p.Tile.W) * tlog.HashSize
-	case Rules:
+	case Rules, Refusals:
 		return rules.MaxBody
 	case RulesSignature:
 		return rules.MaxSigned
@@ -128,7 +132,7 @@ func candidates(name string, databases []Database) (places []Place) {
 		// The error can be ignored: a malformed digest does not round-trip, so ParseName rejects
 		// it.
 		digest, _ := artifact.ParseDigest(strings.TrimPrefix(name, feedPrefix))
-		return []Place{{Role: Rules}, {Role: RulesSignature}, {Role: Feed, Digest: digest}}
+		return []Place{{Role: Rules}, {Role: RulesSignature}, {Role: Refusals}, {Role: Feed, Digest: digest}}
 	case "sumdb":
 		for _, db := range databases {
 			if rest, ok := strings.CutPrefix(name, "sumdb/"+db.Name+"/"); ok {

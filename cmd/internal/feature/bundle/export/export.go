@@ -14,7 +14,7 @@
 //
 //   - Every file is subject to the same rules as a client's download. Zips are checked again in
 //     step 3.
-//   - A private module is exported only if it matches a pattern given by the operator.
+//   - A private module is exported or named only if it matches a pattern given by the operator.
 //   - A bundle is renamed to its final name only after it is complete, synced to disk and recorded
 //     in the audit log.
 //   - After a temporary failure, such as a node restart, each step resumes where it left off.
@@ -42,12 +42,13 @@ type Config struct {
 	File string // the output file, which must not exist yet
 
 	Builds    *modlist.List // may be empty
+	NoProxy   string        // see [warm.Config.NoProxy]
 	Platforms []string      // the platforms for which to export Go toolchains
 	// Since, if set, identifies an earlier export. All versions stored after it are included.
 	Since   bundle.ID
 	All     bool     // whether to include all stored versions
 	Private []string // patterns of the private modules to include
-	Rules   bool     // whether to include the rules and advisory feeds
+	Rules   bool     // whether to include the policy and its advisory feeds
 
 	InnerTrees []int64            // extra tree sizes to include consistency proofs for
 	Split      int64              // maximum size of a part in bytes; 0 means unlimited
@@ -100,17 +101,17 @@ func Run(ctx context.Context, c Config) (Report, error) {
 
 func (r *run) export(ctx context.Context) error {
 	// Fail early if the node cannot sign bundles, before it spends time on fetching.
-	if _, err := r.node.state(ctx); err != nil {
+	st, err := r.node.state(ctx)
+	if err != nil {
 		return err
 	}
-	if err := r.addBuilds(ctx); err != nil {
+	if err := r.addBuilds(ctx, st.Private); err != nil {
 		return err
 	}
 
 	// Read the catalog's time again now that the fetches are done. It goes into the bundle ID, so
 	// the next incremental export will not repeat the versions that were just fetched.
-	st, err := r.node.state(ctx)
-	if err != nil {
+	if st, err = r.node.state(ctx); err != nil {
 		return err
 	}
 	r.report.ID = bundle.NewID(st.Through)

@@ -3,10 +3,13 @@ package export
 import (
 	"context"
 	"crypto/sha256"
+	"encoding/json"
+	"fmt"
 	"io"
 	"maps"
 	"net/http"
 	"slices"
+	"strings"
 
 	"golang.org/x/mod/module"
 
@@ -14,14 +17,16 @@ import (
 	"modmirror/cmd/internal/client"
 	"modmirror/cmd/internal/feature/bundle"
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/names"
 	"modmirror/mirror/auth/private"
+	"modmirror/mirror/base/printable"
 	"modmirror/mirror/base/units"
 	"modmirror/mirror/remote/rules"
 	"modmirror/replicate/cluster"
 )
 
 // Rules returns all rules with their signature. Rules about private modules are always included,
-// because the importing mirror may have received such modules in another bundle.
+// because the importing mirror would lift those that an earlier bundle brought.
 func (s *Server) Rules(r api.Request, _ api.None) (bundle.SignedRules, error) {
 	all, err := s.Centre.Rules(r.Context(), []string{private.All})
 	if err != nil {
@@ -30,9 +35,14 @@ func (s *Server) Rules(r api.Request, _ api.None) (bundle.SignedRules, error) {
 
 	// The importing mirror configures its own private patterns and checksum database, so there is
 	// no need to reveal ours.
-	all.Rules.Private, all.Rules.OwnDatabases = nil, nil
+	all.Rules.Private, all.Rules.Withheld, all.Rules.OwnDatabases = nil, nil, nil
 	var partial int
 	if all.Rules.Findings, partial, err = s.findings(r.Context()); err != nil {
+		return bundle.SignedRules{}, err
+	}
+
+	named, err := s.Centre.PrivateNames(all.Rules)
+	if err != nil {
 		return bundle.SignedRules{}, err
 	}
 
@@ -41,7 +51,12 @@ func (s *Server) Rules(r api.Request, _ api.None) (bundle.SignedRules, error) {
 	}
 	all.Digest = sha256.Sum256(all.Body)
 	signed, err := s.Centre.SignRules(r.Context(), all, rules.ForBundle)
-	return bundle.SignedRules{Body: all.Body, Signed: signed, Partial: partial}, err
+	return bundle.SignedRules{Body: all.Body, Signed: signed, Partial: partial, Private: named}, err
+}
+
+// Refusals returns the removals and malware blocks for a bundle without rules.
+func (s *Server) Refusals(r api.Request, q bundle.RefusalsRequest) (rules.Refusals, error) {
+	return s.Centre.Refusals(r.Context(), q.Private)
 }
 
 // Feed sends the advisory feed whose SHA-256 is in the parameter "digest".
@@ -57,16 +72,21 @@ func (s *Server) Feed(w http.ResponseWriter, r *http.Request) {
 }
 
 // addRules downloads the signed rules and the advisory feeds that they refer to, and returns the
-// resulting bundle files.
+// resulting bundle files. Without r.Rules, it adds only the removals and malware blocks.
 func (r *run) addRules(ctx context.Context) (files, feeds []file, err error) {
 	if !r.Rules {
-		return nil, nil, nil
+		files, err = r.addRefusals(ctx)
+		return files, nil, err
 	}
 
 	s, err := client.Retry(ctx, r.Conn.Host, r.node, bundle.ExportRules, api.None{})
 	if err != nil {
 		return nil, nil, err
 	}
+	if err := r.checkNames(s.Private); err != nil {
+		return nil, nil, err
+	}
+
 	all, err := rules.Decode(s.Body)
 	if err != nil {
 		return nil, nil, err
@@ -92,6 +112,48 @@ func (r *run) addRules(ctx context.Context) (files, feeds []file, err error) {
 		feeds = append(feeds, f)
 	}
 	return files, feeds, r.spool.err
+}
+
+// checkNames returns an error unless r.Private covers all the given private paths and patterns.
+func (r *run) checkNames(named []string) error {
+	const maxShown = 10
+
+	for _, text := range r.Private {
+		allowed := names.StoredPattern(text)
+		named = slices.DeleteFunc(named, func(name string) bool {
+			return allowed.Match(name) || names.StoredPattern(name).Narrower(allowed)
+		})
+	}
+	if len(named) == 0 {
+		return nil
+	}
+
+	shown := strings.Join(named[:min(len(named), maxShown)], ",")
+	if len(named) > maxShown {
+		shown += fmt.Sprintf(" and %d more", len(named)-maxShown)
+	}
+	return fmt.Errorf("they name private modules outside --with-private: %s; "+
+		"leave out --with-rules, and the bundle still has the removals and malware blocks; "+
+		"or, if the other site may know these modules, add them to --with-private", printable.Line(shown))
+}
+
+func (r *run) addRefusals(ctx context.Context) ([]file, error) {
+	q := bundle.RefusalsRequest{Private: r.Private}
+	refusals, err := client.Retry(ctx, r.Conn.Host, r.node, bundle.ExportRefusals, q)
+	if err != nil {
+		return nil, err
+	}
+
+	body, err := json.MarshalIndent(refusals, "", " ")
+	if err != nil {
+		return nil, err
+	}
+	if len(body) > rules.MaxBody {
+		return nil, fmt.Errorf("the removals and malware blocks are larger than %d MiB", rules.MaxBody>>20)
+	}
+
+	files := r.spool.add(nil, bundle.Place{Role: bundle.Refusals}, body)
+	return files, r.spool.err
 }
 
 func (r *run) addFeed(ctx context.Context, digest artifact.Digest) (f file, err error) {

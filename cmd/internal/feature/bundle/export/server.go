@@ -55,7 +55,8 @@ func (s *Server) State(r api.Request, _ api.None) (bundle.ExportState, error) {
 		return bundle.ExportState{}, err
 	}
 	facts, err := s.Catalog.Facts(ctx, catalog.ActionExport)
-	return bundle.ExportState{Key: key, Through: through, Earlier: bundle.ExportedTrees(facts)}, err
+	entries := append([]private.Entry{}, s.Private.Entries()...)
+	return bundle.ExportState{Key: key, Through: through, Earlier: bundle.ExportedTrees(facts), Private: entries}, err
 }
 
 const changesPageSize = 5000

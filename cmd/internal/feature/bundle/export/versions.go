@@ -14,6 +14,7 @@ import (
 	"modmirror/cmd/internal/feature/bundle"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/artifact/modquery"
+	"modmirror/mirror/auth/private"
 	"modmirror/mirror/warm"
 	"modmirror/mirror/warm/modlist"
 )
@@ -32,10 +33,12 @@ func (r *run) source() warm.Source { return warm.Remote{Send: r.node.get, Host: 
 
 // addBuilds adds to the bundle the versions needed by r.Builds, which holds the modules that the
 // operator listed in files or on the command line.
-func (r *run) addBuilds(ctx context.Context) error {
+func (r *run) addBuilds(ctx context.Context, entries []private.Entry) error {
 	plan, err := warm.Plan(ctx, warm.Config{
 		Source:    r.source(),
 		List:      r.Builds,
+		NoProxy:   r.NoProxy,
+		Entries:   func() (*private.List, error) { return private.New(entries...) },
 		Platforms: r.Platforms,
 		Jobs:      r.Jobs,
 	})

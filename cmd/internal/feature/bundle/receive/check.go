@@ -56,6 +56,8 @@ func (c *checker) importRules(_ context.Context, p *part, offer bundle.RuleOffer
 	return rulesValid, nil
 }
 
+func (c *checker) importRefusals(context.Context, *part, bundle.RefusalsOffer) error { return nil }
+
 func (c *checker) importProofs(_ context.Context, p *part, database string) error {
 	i := slices.IndexFunc(c.databases, func(s sumdb.Spec) bool { return s.Name == database })
 	if i < 0 {

@@ -87,6 +87,32 @@ func (n *node) importRules(ctx context.Context, p *part, offer bundle.RuleOffer)
 	return rulesAdopted, nil
 }
 
+// importRefusals sends the removals and blocks to the node. It skips those of a repeated bundle
+// that has a successor, because they may have been undone since.
+func (n *node) importRefusals(ctx context.Context, p *part, offer bundle.RefusalsOffer) error {
+	st, err := n.state(ctx)
+	if err != nil {
+		return err
+	}
+
+	var isRepeated, hasSuccessor bool
+	for _, imported := range st.Parts {
+		if !imported.Unsigned {
+			isRepeated = isRepeated || imported.ID == p.bundle.ID
+			hasSuccessor = hasSuccessor || imported.ID > p.bundle.ID
+		}
+	}
+	if isRepeated && hasSuccessor {
+		return nil
+	}
+
+	_, err = call(ctx, n, bundle.ImportRefusals, offer)
+	if errors.As(err, new(client.NotFoundError)) {
+		return errors.New("the node runs an older version of modmirror than this command; upgrade it")
+	}
+	return err
+}
+
 func (n *node) importFeed(ctx context.Context, b *bundle.Bundle, feed bundle.Place) error {
 	path := bundle.ImportFeed.URL(bundle.FeedQuery{Digest: feed.Digest.String()})
 	return n.conn.Host.Do(ctx, path, func(ctx context.Context) error {

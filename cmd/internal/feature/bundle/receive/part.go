@@ -3,6 +3,7 @@ package receive
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -153,6 +154,9 @@ func (p *part) reportUnsigned() {
 	if p.bundle.Lists(bundle.Place{Role: bundle.Rules}) {
 		all = append(all, "the rules")
 	}
+	if p.bundle.Lists(bundle.Place{Role: bundle.Refusals}) {
+		all = append(all, "the removals and malware blocks")
+	}
 
 	if len(all) > 0 {
 		p.reportProblem(Unsigned, p.file, "left out without the exporter's key: "+strings.Join(all, ", "))
@@ -161,7 +165,7 @@ func (p *part) reportUnsigned() {
 
 func (p *part) importRules(ctx context.Context) (err error) {
 	if !p.bundle.Lists(bundle.Place{Role: bundle.Rules}) {
-		return nil
+		return p.importRefusals(ctx)
 	}
 
 	body, bodyErr := p.bundle.ReadFile(bundle.Place{Role: bundle.Rules})
@@ -180,6 +184,26 @@ func (p *part) importRules(ctx context.Context) (err error) {
 	}
 	p.report.Rules, err = p.dest.importRules(ctx, p, bundle.RuleOffer{Key: p.Key, Signed: signed, Body: body})
 	return err
+}
+
+func (p *part) importRefusals(ctx context.Context) error {
+	place := bundle.Place{Role: bundle.Refusals}
+	if !p.bundle.Lists(place) { // a bundle of 0.10.0 or older
+		return nil
+	}
+
+	body, err := p.bundle.ReadFile(place)
+	if err != nil {
+		p.reportProblem(kindOf(err), "removals and malware blocks", err.Error())
+		return nil
+	}
+
+	offer := bundle.RefusalsOffer{Key: p.Key}
+	if err := json.Unmarshal(body, &offer.Refusals); err != nil {
+		return err
+	}
+	p.report.Removals, p.report.Blocks = len(offer.Refusals.Removals), len(offer.Refusals.Blocks)
+	return p.dest.importRefusals(ctx, p, offer)
 }
 
 func (p *part) importLists(ctx context.Context) error {

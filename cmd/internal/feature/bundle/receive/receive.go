@@ -8,8 +8,8 @@
 //
 //   - A public version needs no signature. The node proves its record against a signed tree head,
 //     and verifies its files against that record.
-//   - Infos, lists, private versions, rules and advisories are used only if the operator's key has
-//     signed the list of contents.
+//   - Infos, lists, private versions, rules, removals and advisories are used only if the
+//     operator's key has signed the list of contents.
 //   - A version that is public in the bundle never becomes the content of a private module.
 //   - Every step can be repeated. An older bundle never replaces a newer head, list or rule.
 //   - Everything that is not imported is reported as a problem.
@@ -61,6 +61,8 @@ type destination interface {
 	// importRules imports the rules and the part's advisory feeds. It returns a value for
 	// Report.Rules.
 	importRules(ctx context.Context, p *part, offer bundle.RuleOffer) (string, error)
+	// importRefusals imports the removals and malware blocks of a bundle without rules.
+	importRefusals(ctx context.Context, p *part, offer bundle.RefusalsOffer) error
 	// importProofs imports the tree head and tiles of a checksum database. An error aborts the
 	// import.
 	importProofs(ctx context.Context, p *part, database string) error

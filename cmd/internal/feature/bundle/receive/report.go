@@ -12,6 +12,7 @@ import (
 	"modmirror/cmd/internal/feature/importer"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk"
+	"modmirror/mirror/base/units"
 )
 
 // Kinds of import problems that are specific to bundles.
@@ -36,6 +37,10 @@ type Report struct {
 	Bundles []bundle.Part `json:"bundles"`
 	Lists   int           `json:"lists"`
 	Rules   string        `json:"rules,omitempty"` // what happened to the last set of rules in the bundles
+
+	// Removals and Blocks count those in the last bundle without rules.
+	Removals int `json:"removals,omitzero"`
+	Blocks   int `json:"blocks,omitzero"`
 }
 
 // The values of Report.Rules.
@@ -70,6 +75,10 @@ func (r Report) Print(w io.Writer) error {
 	}
 	if r.Private > 0 {
 		fmt.Fprintf(&b, "private: %d\n", r.Private)
+	}
+	if r.Removals+r.Blocks > 0 {
+		fmt.Fprintf(&b, "the exporter refuses: %s, %s\n",
+			units.Count(r.Removals, "removed version"), units.Count(r.Blocks, "malware block"))
 	}
 	if r.Rules != "" {
 		fmt.Fprintf(&b, "rules: %s\n", r.Rules)

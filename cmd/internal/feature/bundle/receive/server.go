@@ -26,6 +26,7 @@ type Server struct {
 	Databases []*sumdb.DB
 	Importer  *fetch.Importer
 	Site      *sites.Site
+	IsPrivate func(modulePath string) bool
 	Raft      *cluster.RaftLog
 }
 
@@ -128,6 +129,15 @@ func (s *Server) Rules(r api.Request, offer bundle.RuleOffer) (bundle.RuleAnswer
 		return bundle.RuleAnswer{Older: true}, nil
 	}
 	return bundle.RuleAnswer{}, err
+}
+
+// Refusals applies the removals and malware blocks from a bundle. See [sites.Site.AdoptRefusals].
+func (s *Server) Refusals(r api.Request, offer bundle.RefusalsOffer) (api.None, error) {
+	key, err := note.NewVerifier(offer.Key)
+	if err != nil {
+		return api.None{}, artifact.BadRequest("key: %v", err)
+	}
+	return api.None{}, s.Site.AdoptRefusals(r.Context(), offer.Refusals, key, s.IsPrivate)
 }
 
 // Feed imports the advisory feed in the request body. See [sites.Site.PutFeed].
