@@ -73,7 +73,7 @@ func (m *mod) concealDetour(err error) error {
 
 	m.repo.clones.config.Log.Debug("a path leads to another repository", "module", m.path, "to", m.readAs, "err", err)
 	concealed := fmt.Errorf("%s: %w", m.path, artifact.ErrAbsentElsewhere)
-	for _, kept := range []error{artifact.ErrNoZip, artifact.ErrPackageOfParent} {
+	for _, kept := range []error{artifact.ErrNoZip, artifact.ErrPackageOfParent, artifact.ErrLeftGit} {
 		if errors.Is(err, kept) {
 			return fmt.Errorf("%w: %w", concealed, kept)
 		}

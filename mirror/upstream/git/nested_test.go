@@ -14,6 +14,8 @@ func TestStoredModuleThatIsAPackageOfItsParent(t *testing.T) {
 	r := newRig(t)
 	r.commit("acme/app", "go.mod: module "+root+"\nold/go.mod: module "+root+"/old\\nretract v0.1.0\nold/a.go: x", "old/v0.1.0")
 	r.commit("acme/app", "-old/go.mod\nutil/a.go: x\nunused/a.go: x\nlib/v2/a.go: x\nsub/go.mod: module "+root+"/sub/v3")
+	r.commit("acme/app", "sub/a.go: x\napi/a.proto: x\napi.go: x\ndeep/x/y/a.go: x\n"+
+		"gen/a.proto: x\ngen/tool/go.mod: module tool\ngen/tool/cmd/a.go: x")
 	s := r.source(func(c *Config) {
 		c.Recorded = func(_ context.Context, path string) ([]string, error) {
 			if path == root+"/unused" {
@@ -31,6 +33,9 @@ func TestStoredModuleThatIsAPackageOfItsParent(t *testing.T) {
 		"util/v2": false, // only the directory of v1 exists
 		"v2":      false,
 		"gone":    false,
+		"deep":    true,  // a directory below it has Go files
+		"api":     false, // it has no Go files
+		"gen":     false, // its Go files belong to another module
 		"sub":     false, // it has the go.mod of another major version
 	} {
 		_, err := s.Latest(t.Context(), root+"/"+dir)
@@ -44,5 +49,28 @@ func TestStoredModuleThatIsAPackageOfItsParent(t *testing.T) {
 	}
 	if list, err := s.Versions(t.Context(), root+"/old"); string(list) != "v0.1.0\n" {
 		t.Errorf("Versions(old) = %q, %v, want its tag", list, err)
+	}
+}
+
+func TestOnlyAnExistingRepositoryShowsThatAModuleHasLeft(t *testing.T) {
+	t.Parallel()
+	const root = "github.com/acme/app"
+	r := newRig(t)
+	r.commit("acme/app", "go.mod: module "+root+"\nold/go.mod: module "+root+"/old\\nretract v0.1.0", "old/v0.1.0")
+	r.commit("acme/app", "-old/go.mod")
+	s := r.source(func(c *Config) {
+		c.Recorded = func(context.Context, string) ([]string, error) { return []string{"v0.0.1"}, nil }
+	})
+
+	for path, want := range map[string]bool{
+		root + "/gone":            true,
+		root + "/v2":              true,
+		root + "/old":             false, // it still has a tag
+		"github.com/acme/deleted": false,
+	} {
+		_, err := s.Latest(t.Context(), path)
+		if !artifact.IsAbsent(err) || errors.Is(err, artifact.ErrLeftGit) != want {
+			t.Errorf("Latest(%s) = %v, want a 404; has left git: %v", path, err, want)
+		}
 	}
 }

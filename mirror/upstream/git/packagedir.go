@@ -3,8 +3,10 @@ package git
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"path"
+	"slices"
 	"strings"
 
 	"golang.org/x/mod/module"
@@ -68,11 +70,12 @@ func (r *repo) isPlainDir(ctx context.Context, commit, dir string) (bool, error)
 	return err == nil && gomod == nil, err
 }
 
-// markIfPackage replaces the "not found" for a list or @latest with [artifact.ErrPackageOfParent] if
-// that applies. The go command probes many paths without stored versions, which cost no git command.
+// markIfPackage replaces the "not found" for a list or @latest with [artifact.ErrPackageOfParent] or
+// [artifact.ErrLeftGit] if one applies. The go command probes many paths without stored versions,
+// which cost no git command.
 func (m *mod) markIfPackage(ctx context.Context, missing error) error {
 	recorded := m.repo.clones.config.Recorded
-	if !artifact.IsAbsent(missing) || m.isRoot || m.repo.source.public != nil || recorded == nil {
+	if !artifact.IsAbsent(missing) || m.repo.source.public != nil || recorded == nil {
 		return missing
 	}
 
@@ -84,16 +87,62 @@ func (m *mod) markIfPackage(ctx context.Context, missing error) error {
 		return missing
 	}
 
-	head, err := m.find(ctx, "HEAD")
+	isPackage, err := m.isPackageAtHead(ctx)
 	if err != nil {
 		return err
 	}
-	isPlain, err := m.repo.isPlainDir(ctx, head.hash, path.Join(m.dir, strings.TrimPrefix(m.major, "/")))
+	if isPackage {
+		return fmt.Errorf("%s: %w", m.path, artifact.ErrPackageOfParent)
+	}
+
+	tags, err := m.versions(ctx)
 	if err != nil {
 		return err
 	}
-	if !isPlain {
+	if len(tags) > 0 {
 		return missing
 	}
-	return fmt.Errorf("%s: %w", m.path, artifact.ErrPackageOfParent)
+	return artifact.WithText(errors.Join(missing, artifact.ErrLeftGit), missing.Error())
+}
+
+// isPackageAtHead reports whether a parent module has a package in or below m's directory on the
+// default branch. The directory of a generated module may have only other files, such as .proto.
+func (m *mod) isPackageAtHead(ctx context.Context) (bool, error) {
+	if m.isRoot {
+		return false, nil
+	}
+
+	head, err := m.find(ctx, "HEAD")
+	if err != nil {
+		return false, err
+	}
+	dir := path.Join(m.dir, strings.TrimPrefix(m.major, "/"))
+	names, err := m.repo.read(ctx, "ls-tree", "-r", "-z", "--name-only", "--full-tree", head.hash, "--", dir+"/")
+	if err != nil {
+		return false, err
+	}
+	return hasGoFileOutsideModules(strings.Split(string(names), "\x00")), nil
+}
+
+// hasGoFileOutsideModules reports whether one of the files is a Go file that none of the go.mod files
+// among them covers.
+func hasGoFileOutsideModules(files []string) bool {
+	isModule := map[string]bool{}
+	for _, name := range files {
+		if path.Base(name) == "go.mod" {
+			isModule[path.Dir(name)] = true
+		}
+	}
+
+	return slices.ContainsFunc(files, func(name string) bool {
+		if path.Ext(name) != ".go" {
+			return false
+		}
+		for ; name != path.Dir(name); name = path.Dir(name) {
+			if isModule[name] {
+				return false
+			}
+		}
+		return true
+	})
 }
