@@ -267,6 +267,9 @@ func (m *Mirror) openVersions(ctx context.Context, rd *reader, req artifact.Requ
 	if err == nil && req.Op == artifact.OpQuery {
 		err = m.resolver.CheckTag(ctx, req.Module, c.answer)
 	}
+	if err == nil && req.Op == artifact.OpList && rd.request.Header[artifact.NotesHeader] != nil {
+		c.answer = m.resolver.WithNotes(ctx, req.Module.Path, c.answer)
+	}
 	return c, err
 }
 

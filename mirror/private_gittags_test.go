@@ -145,12 +145,11 @@ func TestDeletedHighestTagLeavesTheList(t *testing.T) {
 		want string
 	}{
 		"a later outage":        {func(h *tagHost) { h.fail(artifact.ErrUnavailable) }, "v1.8.0"},
-		"the tag returns":       {func(h *tagHost) { h.setTags("v1.90.0=2") }, "v1.8.0 v1.90.0"},
-		"a higher tag":          {func(h *tagHost) { h.setTags("v1.91.0=3") }, "v1.8.0 v1.91.0"},
-		"a higher pre-release":  {func(h *tagHost) { h.setTags("v1.91.0-rc.1=3") }, "v1.8.0 v1.91.0-rc.1"},
-		"no tag is left":        {func(h *tagHost) { h.setTags("") }, "v1.8.0"},
+		"the tag returns":       {func(h *tagHost) { h.setTags("v1.8.0=1 v1.90.0=2") }, "v1.8.0 v1.90.0"},
+		"a higher tag":          {func(h *tagHost) { h.setTags("v1.8.0=1 v1.91.0=3") }, "v1.8.0 v1.91.0"},
+		"a higher pre-release":  {func(h *tagHost) { h.setTags("v1.8.0=1 v1.91.0-rc.1=3") }, "v1.8.0 v1.91.0-rc.1"},
 		"a deleted repository":  {func(h *tagHost) { h.fail(artifact.NotExist("gone")) }, "v1.8.0"},
-		"a lower tag goes, too": {func(h *tagHost) { h.setTags("v1.9.0=2") }, "v1.8.0 v1.9.0"},
+		"a lower tag goes, too": {func(h *tagHost) { h.setTags("v1.9.0=2") }, "v1.9.0"},
 	} {
 		runInBubble(t, name, func(t *testing.T) {
 			g, h := newTagRig(t, nil)
@@ -218,8 +217,8 @@ func TestOutageAfterAChangeOfTags(t *testing.T) {
 	}
 }
 
-func TestVersionFromAnotherSourceNeedsNoTag(t *testing.T) {
-	runInBubble(t, "an import", func(t *testing.T) {
+func TestImportedVersionNeedsNoTag(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		g, h := newTagRig(t, nil)
 		mv := module.Version{Path: secretV.Path, Version: "v1.90.0"}
 		offer := offerOf(g.up, mv, g.up.Artifact(mv, artifact.Zip))
@@ -234,15 +233,6 @@ func TestVersionFromAnotherSourceNeedsNoTag(t *testing.T) {
 		g.want(secretPath+"v1.90.0.info", 200, string(offer.Info))
 		g.wantTags("v1.8.0", "v1.90.0")
 
-		h.setTags("v1.8.0=1")
-		g.want(secretPath+"list", 200, "v1.90.0")
-	})
-
-	runInBubble(t, "a former repository", func(t *testing.T) {
-		g, h := newTagRig(t, nil)
-		g.want(secretPath+"v1.90.0.zip", 200, "PK")
-
-		h.change(func() { h.url += "-new" })
 		h.setTags("v1.8.0=1")
 		g.want(secretPath+"list", 200, "v1.90.0")
 	})

@@ -99,6 +99,7 @@ func TestStoredModuleDoesNotHidePackageOfParent(t *testing.T) {
 		"git is down":               {failWith(artifact.ErrUnavailable), "", 404},
 		"the repository is deleted": {failWith(artifact.NotExist("gone")), "", 404},
 		"a retracted tag appears":   {&nestedResponses{list: "v0.2.0\n", latestErr: artifact.NotExist("gone")}, "v0.2.0\n", 404},
+		"the directory is deleted":  {failWith(artifact.ErrLeftGit), "v0.1.0\n", 200}, // its info names no commit
 		"the module returns":        {nil, "v0.1.0\n", 200},
 	} {
 		runInBubble(t, name, func(t *testing.T) {

@@ -16,8 +16,6 @@ import (
 	"strings"
 	"testing"
 
-	"golang.org/x/mod/semver"
-
 	"modmirror/cmd/e2e/harness"
 	"modmirror/mirror/upstream/git/gittest"
 )
@@ -42,27 +40,15 @@ const (
 //   - The list of a path that is no module is 404, and not empty. [goClient.run] treats both alike.
 func (r *randomRepo) intendedDifference(modulePath, query string) string {
 	isModule, isPackage := r.onMain(modulePath)
-	tags, deleted := r.tags[modulePath], r.deleted[modulePath]
-	isOutranked := func(v string) bool {
-		return slices.ContainsFunc(tags, func(tag string) bool { return semver.Compare(tag, v) > 0 })
-	}
 
 	switch {
-	case slices.Contains(deleted, query):
+	case slices.Contains(r.deleted[modulePath], query):
 		return "a stored version can be downloaded after its tag is deleted"
-	case slices.ContainsFunc(deleted, isOutranked):
-		return "a deleted tag stays in the list if a higher one remains"
-	case isPackage:
-		return "" // stored versions must not hide the parent's package
-	case len(deleted) > 0 && !slices.ContainsFunc(tags, isListedTag):
-		return "a deleted tag stays in the list if no other remains"
-	case !isModule:
+	case !isModule && !isPackage:
 		return "a stored version is @latest if the default branch has neither the module nor such a package"
 	}
 	return ""
 }
-
-func isListedTag(v string) bool { return v == semver.Canonical(v) && v < "v3" }
 
 // Random go commands have the same result through the mirror as with GOPROXY=direct, while commits and
 // tags are pushed, modules are split off and merged back, and branches and tags are deleted.

@@ -70,6 +70,8 @@ const (
 	// storing it. An edge sends it with queries, whose answers it does not store either. For a
 	// public version, the rules are those for a query, so an edge can learn whether the zip is refused.
 	QueryHeader = "Modmirror-Query"
+	// NotesHeader asks a mirror to add the [ListNotes] to the list of a private module.
+	NotesHeader = "Modmirror-Notes"
 )
 
 // FetchDisabled reports whether the request's Disable-Module-Fetch header is true. Such a client

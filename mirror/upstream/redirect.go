@@ -8,6 +8,7 @@ import (
 	"net/url"
 	"strings"
 
+	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/credential"
 	"modmirror/mirror/base/report/trace"
 )
@@ -30,6 +31,9 @@ func (s *httpSource) follow(ctx context.Context, q request, target *url.URL,
 		req.Header.Set("User-Agent", s.config.UserAgent)
 		req.Header.Set("Accept-Encoding", "identity")
 		setRange(req.Header, q)
+		if s.private && q.kind == "list" {
+			req.Header.Set(artifact.NotesHeader, "true")
+		}
 		if s.addHeaders != nil {
 			s.addHeaders(ctx, req.Header, q)
 		}

@@ -111,5 +111,10 @@ func (r *Resolver) ImportListing(ctx context.Context, path string, list, latest 
 	}
 
 	defer r.UpdateLists(ctx, path)
+	if list != nil && r.IsOffline() { // other mirrors have a source of their own
+		if err := r.adoptNotes(ctx, path, list); err != nil {
+			return err
+		}
+	}
 	return r.storeListing(ctx, path, list, latest, at)
 }

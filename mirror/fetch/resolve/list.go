@@ -2,6 +2,7 @@ package resolve
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -12,21 +13,42 @@ import (
 
 // askList returns the upstream's list, after publishing it in the catalog.
 func (p *pathCache) askList(ctx context.Context, path string) (*entry, error) {
-	e, _, err := p.send(ctx, artifact.OpList, module.Version{Path: path})
-	if PackageCodes(err) != "" && p.config.Private.IsFromGit(path) {
+	e, body, err := p.send(ctx, artifact.OpList, module.Version{Path: path})
+	if PackageCodes(err) != "" && p.config.mayBeFromGit(path) {
 		// After a 404, "go get -u" would add the parent to a project that has pinned this module.
 		e, err = &entry{validAt: time.Now()}, nil
+	}
+	if errors.Is(err, artifact.ErrLeftGit) { // any other 404 may be for a deleted repository
+		p.updateWithdrawn(ctx, path, nil, nil)
 	}
 	if err != nil {
 		return nil, err
 	}
 
-	p.withdrawals.commit(ctx, path, e)
+	if !e.staleness.IsFromOutage() {
+		p.updateWithdrawn(ctx, path, e.versions, body)
+	}
+
 	l := artifact.Listing{Path: path, Versions: trimToFit(e.versions), Listed: p.listingTime(e)}
 	p.publishListing(ctx, l, len(e.versions)-len(l.Versions), func(known artifact.Listing) bool {
 		return !known.Listed.IsZero() && slices.Equal(known.Versions, l.Versions)
 	})
 	return e, nil
+}
+
+// updateWithdrawn takes the versions and the body of a new list. After a failure, the next list
+// repeats it.
+func (p *pathCache) updateWithdrawn(ctx context.Context, path string, listed []string, body []byte) {
+	var err error
+	if p.config.Private.IsFromGit(path) {
+		err = p.withdrawals.commit(ctx, path, p.withdrawals.untagged(ctx, path, listed), listed)
+	} else {
+		err = p.adoptNotes(ctx, path, body)
+	}
+
+	if err != nil {
+		p.config.Log.Info("cannot store the deleted tags in the catalog", "module", path, "err", err)
+	}
 }
 
 // listingTime returns the time of e for the catalog, where peers must not take a stale one as fresh.
@@ -42,9 +64,12 @@ func (p *pathCache) listingTime(e *entry) time.Time {
 const maxListing = 448 << 10
 
 // trimToFit drops the oldest of the sorted versions until the rest fit into maxListing.
-func trimToFit(versions []string) []string {
+func trimToFit(versions []string) []string { return highestThatFit(versions, maxListing) }
+
+// highestThatFit returns the last of the sorted versions that fit into a list of size bytes.
+func highestThatFit(versions []string, size int) []string {
 	first := len(versions)
-	for size := maxListing; first > 0 && size > len(versions[first-1]); {
+	for first > 0 && size > len(versions[first-1]) {
 		first--
 		size -= len(versions[first]) + 1
 	}
@@ -117,7 +142,7 @@ func (p *pathCache) mergeList(ctx context.Context, path string, e *entry) (*entr
 	for _, v := range e.versions {
 		listed[v] = true
 	}
-	held, err := p.Held(ctx, path, func(v string) bool { return listed[v] })
+	held, err := p.Catalog.Held(ctx, path, func(v string) bool { return listed[v] })
 	if err != nil {
 		return nil, false, err
 	}
@@ -133,7 +158,7 @@ func (p *pathCache) mergeList(ctx context.Context, path string, e *entry) (*entr
 		merged.notFoundErr, merged.versions = nil, []string{}
 	}
 
-	held = slices.DeleteFunc(held, module.IsPseudoVersion)
+	held = p.withdrawals.omit(ctx, path, slices.DeleteFunc(held, module.IsPseudoVersion))
 	if p.IsOffline() {
 		held = p.Unretracted(ctx, path, held)
 	}

@@ -85,7 +85,7 @@ func (p *pathCache) fromHeld(ctx context.Context, path string) (*entry, error) {
 	case err != nil:
 		return nil, err
 	case len(held) == 0:
-		return nil, artifact.NotExist("%s: no version is stored here", path)
+		return p.fromWithdrawn(ctx, path)
 	case p.op == artifact.OpList:
 		return &entry{}, nil // merge adds the versions
 	}

@@ -18,8 +18,9 @@ import (
 // of M/util, from a branch or from before util was merged back, would hide the package in M.
 //
 // Git's 404 for @latest says if that is so; see [artifact.ErrPackageOfParent]. The path is then
-// marked with a stored response, which only a successful @latest replaces. The mark is applied after
-// the caches, because a node may have older answers in memory. Exact versions are not affected.
+// marked with a stored response, which only a successful @latest or [artifact.ErrLeftGit] replaces.
+// The mark is applied after the caches, because a node may have older answers in memory. Exact
+// versions are not affected.
 
 // markQuestion returns the key of a mark. No client can request a zip of HEAD.
 func (r *Resolver) markQuestion(path string) question {
@@ -28,7 +29,7 @@ func (r *Resolver) markQuestion(path string) question {
 
 // packageError returns the 404 for the @latest of a path that is a package of its parent module, or nil.
 func (r *Resolver) packageError(ctx context.Context, path string) error {
-	if !r.config.Private.IsFromGit(path) {
+	if !r.config.mayBeFromGit(path) {
 		return nil
 	}
 
@@ -55,7 +56,7 @@ func PackageCodes(err error) string {
 
 // MarkPackage records that a path is a package of its parent module. Empty codes undo that.
 func (r *Resolver) MarkPackage(ctx context.Context, path, codes string) {
-	if !r.config.Private.IsFromGit(path) || codes == PackageCodes(r.packageError(ctx, path)) {
+	if !r.config.mayBeFromGit(path) || codes == PackageCodes(r.packageError(ctx, path)) {
 		return
 	}
 
@@ -96,7 +97,7 @@ func (r *Resolver) announceMark(ctx context.Context, path string) {
 
 // updatePackageMark takes the result of a request for @latest. It returns the error to continue with.
 func (r *Resolver) updatePackageMark(ctx context.Context, path string, err error) error {
-	if codes := PackageCodes(err); codes != "" || err == nil {
+	if codes := PackageCodes(err); codes != "" || err == nil || errors.Is(err, artifact.ErrLeftGit) {
 		r.MarkPackage(ctx, path, codes)
 		return err
 	}
@@ -135,7 +136,10 @@ func (r *Resolver) WithoutFormerVersions(ctx context.Context, path string, list 
 	}
 
 	var tags []string
-	if e := r.list.previous(ctx, path); e != nil {
+	if r.IsOffline() { // its cached lists have only held versions
+		l, _ := r.Index.Listing(ctx, path)
+		tags = l.Versions
+	} else if e := r.list.previous(ctx, path); e != nil {
 		tags = e.versions
 	}
 	kept := slices.DeleteFunc(strings.Fields(string(list.Body)), func(v string) bool { return !slices.Contains(tags, v) })

@@ -151,13 +151,15 @@ func (p *pathCache) askOrFallBack(ctx context.Context, path string) (*entry, err
 	if p.op == artifact.OpLatest { // the owner's commit may be late, or lack a quorum
 		err = p.updatePackageMark(ctx, path, err)
 	}
-	if err == nil {
+	if err == nil && p.op == artifact.OpList {
 		p.withdrawals.awaitCommit(ctx, path, e)
+	}
+	if err == nil {
 		return e, nil
 	}
 	p.responses.noteNotFound(q, err)
 
-	if PackageCodes(err) != "" && p.config.Private.IsFromGit(path) {
+	if PackageCodes(err) != "" && p.config.mayBeFromGit(path) {
 		p.unpublish(ctx, path)
 		return &entry{notFoundErr: err, heldCount: upstreamOnly}, nil
 	}

@@ -3,7 +3,7 @@
 // (go.dev/ref/mod#goproxy-protocol).
 //
 //   - A list contains the upstream's versions and the held ones, whose go.mod and zip are stored.
-//     It omits a mistyped version whose git tag was deleted (withdrawn.go).
+//     It omits a version whose git tag was deleted (withdrawn.go).
 //   - The stored versions of a nested module do not hide a package of its parent (nested.go).
 //   - While the upstream is up, a list or @latest is younger than twice [Settings.ListTTL].
 //   - While it is down, every request gets its last response, a 404 included (decide.go). A single
@@ -173,7 +173,7 @@ func New(c Config) *Resolver {
 	}
 
 	r.uploads = &uploads{catalog: r.Catalog, config: &r.config, dirs: r.dirs}
-	r.withdrawals = &withdrawals{Catalog: r.Catalog, config: &r.config, responses: r.responses, send: r.send}
+	r.withdrawals = &withdrawals{Catalog: r.Catalog, config: &r.config, responses: r.responses}
 	r.branches = &branches{
 		Catalog: r.Catalog, config: &r.config, health: r.Health, responses: r.responses, query: r.Query,
 		watched: lru.New[module.Version, bool](branchesBytes),

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"slices"
+	"strconv"
 	"time"
 
 	"golang.org/x/mod/module"
@@ -12,22 +13,32 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// An author withdraws a mistyped version, such as v1.90.0, by deleting its tag. If a version from
-// git is higher than every remaining tag, it leaves lists and @latest, and stays downloadable.
-// Only the return of its own tag undoes that.
+// An author withdraws a version, such as a mistyped v1.90.0, by deleting its tag. It then leaves lists
+// and @latest, and stays downloadable. Only the return of its own tag undoes that.
 //
 // The last list alone cannot show this, because it also lacks the versions that were released after
 // it. So the node that gets a new list commits the withdrawn versions, as a response of the source.
+// Followers and offline mirrors learn them from the notes of a list (notes.go).
 
 // withdrawals finds, commits and omits the withdrawn versions.
 type withdrawals struct {
 	Catalog
 	config    *Config
 	responses *responses
-	send      func(context.Context, artifact.Op, module.Version) (*entry, []byte, error)
 }
 
-func withdrawnID(path string) artifact.ResponseID { return sha256.Sum256([]byte("withdrawn " + path)) }
+// maxWithdrawn limits the list of a module's withdrawn versions, in bytes.
+const maxWithdrawn = 256 << 10
+
+// withdrawnID returns the key of one page of the withdrawn versions. Page 0 has the highest ones, and
+// an empty page is the last.
+func withdrawnID(path string, page int) artifact.ResponseID {
+	key := "withdrawn " + path
+	if page > 0 {
+		key += " " + strconv.Itoa(page)
+	}
+	return sha256.Sum256([]byte(key))
+}
 
 // NoteFetched records that the source has delivered a new version. Only such a version can be
 // withdrawn. An import may have the same info, although its tag is long gone.
@@ -65,100 +76,101 @@ func (w *withdrawals) omit(ctx context.Context, path string, versions []string) 
 
 	// A node may have listed the tag again, and failed to commit that here.
 	l, _ := w.Index.Listing(ctx, path)
-	return slices.DeleteFunc(versions, func(v string) bool {
-		return slices.Contains(withdrawn, v) && !slices.Contains(l.Versions, v)
-	})
+	return slices.DeleteFunc(versions, func(v string) bool { return isAmong(v, withdrawn) && !isAmong(v, l.Versions) })
 }
 
-// committed returns the versions that [withdrawals.commit] has committed, or none after an error.
+func isAmong(version string, sorted []string) bool {
+	_, found := slices.BinarySearchFunc(sorted, version, semver.Compare)
+	return found
+}
+
+// committed returns the sorted versions that [withdrawals.commit] has committed. After an error of the
+// catalog, some may be missing.
 func (w *withdrawals) committed(ctx context.Context, path string) []string {
+	if !w.config.mayBeFromGit(path) {
+		return nil
+	}
+
+	var list []byte
+	for page := 0; ; page++ {
+		stored, _ := w.Index.Response(ctx, withdrawnID(path, page))
+		if len(stored.Body) == 0 {
+			return artifact.ParseList(list, path)
+		}
+		list = append(list, stored.Body...)
+	}
+}
+
+// untagged returns the held versions that were fetched from git, are not yet withdrawn, and are
+// missing from the sorted tags.
+func (w *withdrawals) untagged(ctx context.Context, path string, tags []string) []string {
 	if !w.config.Private.IsFromGit(path) {
 		return nil
 	}
-	stored, _ := w.Index.Response(ctx, withdrawnID(path))
-	return artifact.ParseList(stored.Body, path)
-}
 
-func isAboveTags(version string, sorted []string) bool {
-	return len(sorted) > 0 && semver.Compare(version, sorted[len(sorted)-1]) > 0 && !module.IsPseudoVersion(version)
-}
+	known := w.committed(ctx, path)
+	held, _ := w.Held(ctx, path, func(v string) bool { // after an error, the next list finds them
+		return isAmong(v, tags) || isAmong(v, known) || module.IsPseudoVersion(v)
+	})
 
-// aboveTags returns the sorted held versions from git that are higher than all of a new list.
-func (w *withdrawals) aboveTags(ctx context.Context, path string, list *entry) []string {
-	if !w.config.Private.IsFromGit(path) || len(list.versions) == 0 {
-		return nil
-	}
-
-	held, _ := w.Held(ctx, path, func(v string) bool { return !isAboveTags(v, list.versions) })
-	held = slices.DeleteFunc(held, func(v string) bool {
+	return slices.DeleteFunc(held, func(v string) bool {
 		_, wasFetched := w.responses.last(ctx, artifact.OpArtifact, module.Version{Path: path, Version: v})
 		return !wasFetched || w.storedInfo(ctx, path, v).Commit() == ""
 	})
-	if len(held) == 0 {
+}
+
+// commit withdraws the untagged versions, and undoes that for those in the sorted list.
+func (w *withdrawals) commit(ctx context.Context, path string, untagged, listed []string) error {
+	known := w.committed(ctx, path)
+	found := slices.DeleteFunc(slices.Concat(known, untagged), func(v string) bool { return isAmong(v, listed) })
+	artifact.SortVersions(found)
+	found = highestThatFit(slices.Compact(found), maxWithdrawn)
+	if slices.Equal(known, found) {
 		return nil
 	}
 
-	artifact.SortVersions(held)
-	l, _ := w.Index.Listing(ctx, path)
-	return w.fromRepositoryOf(ctx, path, l.Latest, held)
-}
+	var pages []artifact.Response
+	for {
+		page := highestThatFit(found, artifact.MaxResponse)
+		found = found[:len(found)-len(page)]
 
-// fromRepositoryOf drops the versions that come from another repository than the info of @latest,
-// and so have never had their tags there. It keeps those that are already withdrawn.
-func (w *withdrawals) fromRepositoryOf(ctx context.Context, path string, latest []byte, versions []string) []string {
-	info, err := artifact.ParseInfo(latest)
-	if err != nil {
-		return versions
-	}
-
-	repository, _ := info.Repository()
-	withdrawn := w.committed(ctx, path)
-	return slices.DeleteFunc(versions, func(v string) bool {
-		url, _ := w.storedInfo(ctx, path, v).Repository()
-		return url != repository && !slices.Contains(withdrawn, v)
-	})
-}
-
-// commit commits the versions that are withdrawn after a new list. After a failure, the next list
-// repeats it.
-func (w *withdrawals) commit(ctx context.Context, path string, list *entry) {
-	known := w.committed(ctx, path)
-	found := slices.DeleteFunc(slices.Concat(known, w.aboveTags(ctx, path, list)), func(v string) bool {
-		return slices.Contains(list.versions, v)
-	})
-	artifact.SortVersions(found)
-	found = slices.Compact(found)
-
-	// If they do not all fit into a response, the highest versions matter most.
-	for len(artifact.FormatList(found)) > artifact.MaxResponse {
-		found = found[1:]
-	}
-	if slices.Equal(known, found) || list.staleness.IsFromOutage() {
-		return
-	}
-
-	// The catalog's @latest may be missing, or from before a change of the repository.
-	_, latest, err := w.send(ctx, artifact.OpLatest, module.Version{Path: path})
-	found = w.fromRepositoryOf(ctx, path, latest, found)
-	if err != nil || slices.Equal(known, found) {
-		return
-	}
-
-	response := artifact.Response{ID: withdrawnID(path), At: time.Now(), Needed: true, Body: artifact.FormatList(found)}
-	if err := w.Index.PublishResponses(ctx, []artifact.Response{response}); err != nil {
-		w.config.Log.Info("cannot store the deleted tags in the catalog", "module", path, "err", err)
+		id := withdrawnID(path, len(pages))
+		pages = append(pages, artifact.Response{ID: id, At: time.Now(), Needed: true, Body: artifact.FormatList(page)})
+		if len(page) == 0 {
+			return w.Index.PublishResponses(ctx, pages)
+		}
 	}
 }
 
 // awaitCommit briefly waits for the commit that may have come with a peer's list.
 func (w *withdrawals) awaitCommit(ctx context.Context, path string, list *entry) {
-	if w.config.Sync == nil || len(w.omit(ctx, path, w.aboveTags(ctx, path, list))) == 0 {
+	if w.config.Sync == nil || len(w.untagged(ctx, path, list.versions)) == 0 {
 		return
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	_ = w.config.Sync(ctx) // otherwise the next refresh sees the commit
+}
+
+// fromWithdrawn is [pathCache.fromHeld] for a module that has no other held versions. "go install"
+// reads the go.mod of @latest even for an exact version, so such a module still needs an @latest.
+func (p *pathCache) fromWithdrawn(ctx context.Context, path string) (*entry, error) {
+	withdrawn, err := p.Catalog.Held(ctx, path, nil)
+	switch {
+	case err != nil:
+		return nil, err
+	case len(withdrawn) == 0:
+		return nil, artifact.NotExist("%s: no version is stored here", path)
+	case p.op == artifact.OpList:
+		return &entry{}, nil
+	}
+
+	// A bundle brings the go.mod of its exporter's @latest, so that "go get" selects no withdrawn version.
+	if l, _ := p.Index.Listing(ctx, path); p.IsOffline() && p.isStored(ctx, path, l.Latest) {
+		return &entry{answer: NewAnswer(l.Latest)}, nil
+	}
+	return &entry{answer: p.InfoOf(ctx, p.LatestOf(ctx, path, withdrawn))}, nil
 }
 
 // mayCorrectTag reports whether mv is a new, lower tag for the commit of the highest listed version.
@@ -169,9 +181,14 @@ func (w *withdrawals) mayCorrectTag(ctx context.Context, mv module.Version) bool
 	}
 
 	l, _ := w.Index.Listing(ctx, mv.Path)
-	if len(l.Versions) == 0 || isAboveTags(mv.Version, l.Versions) || slices.Contains(l.Versions, mv.Version) {
+	if len(l.Versions) == 0 || slices.Contains(l.Versions, mv.Version) {
+		return false
+	}
+
+	highest := l.Versions[len(l.Versions)-1]
+	if semver.Compare(mv.Version, highest) > 0 {
 		return false
 	}
 	commit := w.storedInfo(ctx, mv.Path, mv.Version).Commit()
-	return commit != "" && commit == w.storedInfo(ctx, mv.Path, l.Versions[len(l.Versions)-1]).Commit()
+	return commit != "" && commit == w.storedInfo(ctx, mv.Path, highest).Commit()
 }

@@ -53,7 +53,12 @@ func (s *Server) briefListing(r *http.Request, path string, b *edge.Briefing) er
 	b.Latest, latestErr = s.config.Mirror.CachedAnswer(r, artifact.OpLatest, path)
 	b.PackageCodes = resolve.PackageCodes(latestErr)
 
-	if listed := artifact.ParseList(b.List, path); len(listed) > 0 {
+	listed := artifact.ParseList(b.List, path)
+	if latest, err := artifact.ParseInfo(b.Latest); err == nil && len(listed) == 0 && len(b.Retracted) > 0 {
+		listed = []string{latest.Version} // "go install" of a version without a tag reads this go.mod
+	}
+
+	if len(listed) > 0 {
 		man, err := s.config.Resolver.Manifest(r.Context(), modquery.Retracting(path, listed))
 		if err == nil && !man.Mod.IsZero() {
 			b.Newest = man.Module.Version

@@ -1,0 +1,47 @@
+package resolve
+
+import (
+	"context"
+	"slices"
+
+	"modmirror/mirror/artifact"
+)
+
+// Only git shows that a tag is gone (withdrawn.go), or that a path is a package of its parent module
+// (nested.go). This file passes both facts on to followers and offline mirrors.
+
+// mayBeFromGit reports whether a module comes from git, or from a mirror that may read it from git.
+func (c *Config) mayBeFromGit(path string) bool {
+	return c.Private.IsServed(path) && !c.Private.IsFromUploads(path)
+}
+
+// WithNotes adds the [artifact.ListNotes] to a list. A module that has ever had notes keeps them,
+// even if they are empty, so that an incremental export carries their end too.
+func (r *Resolver) WithNotes(ctx context.Context, path string, list *Answer) *Answer {
+	if !r.config.mayBeFromGit(path) {
+		return list
+	}
+
+	q := r.markQuestion(path)
+	_, hadMark := r.responses.last(ctx, q.op, q.module)
+	withdrawn, _ := r.Index.Response(ctx, withdrawnID(path, 0)) // after an error, the next list has the notes
+	if !hadMark && withdrawn.At.IsZero() {
+		return list
+	}
+
+	notes := artifact.ListNotes{Untagged: r.withdrawals.committed(ctx, path), IsPackage: r.packageError(ctx, path) != nil}
+	return NewAnswer(slices.Concat(list.Body, []byte(notes.String()))).As(list.Staleness)
+}
+
+// adoptNotes stores the notes in another mirror's list. A listed version is no longer withdrawn.
+func (r *Resolver) adoptNotes(ctx context.Context, path string, list []byte) error {
+	if !r.config.mayBeFromGit(path) {
+		return nil
+	}
+
+	notes, _ := artifact.ParseListNotes(list, path)
+	if notes.IsPackage && r.packageError(ctx, path) == nil {
+		r.MarkPackage(ctx, path, PackageCodes(artifact.ErrPackageOfParent))
+	}
+	return r.withdrawals.commit(ctx, path, notes.Untagged, artifact.ParseList(list, path))
+}
