@@ -86,6 +86,18 @@ func TestWhoAndAffected(t *testing.T) {
 	s.WaitStatus(c.Process, "/vulndb/ID/MAL-1.json", 200)
 	prints(downloads+`malicious,MAL-1\n$`, "affected", "--csv")
 
+	// Only an admin sees the address of another client.
+	for _, path := range []string{"/who?q=*", "/v1/who", "/v1/affected", "/health", "/dependents/example.com/room"} {
+		var page string
+		s.WaitFor("a count of the other clients in "+path, func() bool {
+			page = s.WantStatus(loggedIn, path, 200)
+			return strings.Contains(page, "(1 other client)")
+		}, func() string { return page })
+		if named := regexp.MustCompile(`[">]127\.0\.0\.1[" <]`).FindString(page); named != "" {
+			t.Errorf("%s shows the address %s:\n%s", path, named, page)
+		}
+	}
+
 	// Only node c has served this zip.
 	listed := s.MustRun("list", good.String(), "--json", "--peer", a.Peer, "--cluster-token-file", s.Token)
 	if !strings.Contains(listed, "lastUsed") {

@@ -85,6 +85,9 @@ type Row struct {
 	// the zip.
 	Refused string `json:"refused,omitempty"`
 
+	// Others is set if the row is the sum of that many clients whose names the viewer may not see.
+	Others int `json:"others,omitempty"`
+
 	Edge string `json:"edge,omitempty"` // the edge that served the client, if any
 	// Instance identifies the edge process that reported the row. [Merge] clears it.
 	Instance string `json:"instance,omitempty"`

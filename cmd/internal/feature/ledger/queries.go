@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"net/http"
-	"net/netip"
 	"slices"
 	"strings"
 	"time"
@@ -24,7 +23,6 @@ import (
 	"modmirror/mirror/fetch/resolve"
 	"modmirror/mirror/guard/ledger"
 	"modmirror/mirror/guard/origin"
-	"modmirror/replicate/catalog"
 )
 
 // QueriesConfig configures a [Queries]. Only Recorder and Feeds are required.
@@ -51,7 +49,7 @@ type QueriesConfig struct {
 //
 // A query is sent to all nodes, and the result lists any that did not respond. On the client port,
 // a query requires a token, and covers only public modules and the private ones that the token may
-// read.
+// read. Only admins see the names of other people and of addresses; see [maySeeName].
 type Queries struct {
 	QueriesConfig
 
@@ -192,6 +190,13 @@ func (s *Queries) visibleRows(ctx context.Context, reader *auth.Reader, q ledger
 	// The filter below matches the patterns against all aliases of a version. The nodes must not
 	// apply the patterns themselves, or they would drop rows that match only through an alias.
 	q.Match = ""
+
+	// The warnings depend on the selected rows, so other clients must not be selected at all.
+	isNarrowed := !reader.Admin && !q.SelectsClient(reader.Name)
+	if isNarrowed {
+		q.Client = tokenPrefix + strings.TrimPrefix(q.Client, tokenPrefix)
+	}
+
 	answer, err := s.queryCluster(ctx, clusterQuery{
 		Query: q,
 		keep: func(m module.Version) bool {
@@ -211,47 +216,31 @@ func (s *Queries) visibleRows(ctx context.Context, reader *auth.Reader, q ledger
 		return answer, err
 	}
 
-	answer.Rows = hideJWTSubjects(answer.Rows, reader, q)
+	if q.Client != "" {
+		// Even a count would tell what the selected client has downloaded.
+		answer.Rows = slices.DeleteFunc(answer.Rows, func(row ledger.Row) bool { return !maySeeName(reader, row.Client) })
+	}
+	if isNarrowed && len(answer.Rows) == 0 {
+		answer.Notes = append(answer.Notes, "only an admin can select a client other than itself or a CI token")
+	}
+	answer.Rows = countOthers(answer.Rows, reader)
 	return ledger.Merge(answer), err
 }
 
 // Visible returns the first rows that the sender of r may see, and none if it has no login.
-func (s *Queries) Visible(r *http.Request, rows []ledger.Row, limit int) (visible []ledger.Row) {
+func (s *Queries) Visible(r *http.Request, rows []ledger.Row, order func(a, b ledger.Row) int, limit int) []ledger.Row {
 	reader, err := s.config.Access.Reader(r)
 	if err != nil {
 		return nil
 	}
 
-	for _, row := range rows {
-		mv := module.Version{Path: row.Module, Version: row.Version}
-		if len(visible) < limit && (mv.Path == "" || s.maySee(r.Context(), reader, mv)) {
-			visible = append(visible, row)
-		}
+	visible := slices.DeleteFunc(slices.Clone(rows), func(row ledger.Row) bool {
+		return row.Module != "" && !s.maySee(r.Context(), reader, module.Version{Path: row.Module, Version: row.Version})
+	})
+	if !reader.Admin {
+		visible = countOthers(visible, reader)
 	}
 
-	if reader.Admin {
-		return visible
-	}
-	return hideJWTSubjects(visible, reader, ledger.Query{})
-}
-
-// hideJWTSubjects redacts the JWT subjects of clients other than reader, because a subject often
-// names a private repository. It modifies rows in place.
-func hideJWTSubjects(rows []ledger.Row, reader *auth.Reader, q ledger.Query) []ledger.Row {
-	result := rows[:0]
-	for _, row := range rows {
-		// A client is recorded as an IP address, the holder of a token, or a JWT subject.
-		_, addrErr := netip.ParseAddr(row.Client)
-		isOtherSubject := addrErr != nil && row.Client != reader.Name && !catalog.IsHolder(row.Client)
-		if isOtherSubject && row.Client != ledger.UnknownClient {
-			if q.Client != "" {
-				// The query filters by client, so even a redacted row would confirm that the caller
-				// had guessed the JWT subject.
-				continue
-			}
-			row.Client = "(OIDC)"
-		}
-		result = append(result, row)
-	}
-	return result
+	slices.SortFunc(visible, order)
+	return visible[:min(len(visible), limit)]
 }

@@ -107,7 +107,17 @@ func TestClientsAndRights(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 		const all = "token owner,192.0.2.1,2001:db8::7,repo:corp/secret,token ci,"
-		for _, c := range [][3]string{{"admin", "*", all}, {"jwt", "*", all}, {"ci", "*", "(OIDC),192.0.2.1,2001:db8::7,token ci,"}, {"ci", secret.Path, ""}, {"ci", "*&client=repo:corp/secret", ""}} {
+		for _, c := range [][3]string{
+			{"admin", "*", all},
+			{"admin", "*&client=192.0.2.1", "192.0.2.1,"},
+			{"jwt", "*", "token owner,(2 other clients),repo:corp/secret,token ci,"},
+			{"jwt", "*&client=repo:corp/secret", "repo:corp/secret,"},
+			{"jwt", "*&client=ci", "token ci,"},
+			{"ci", "*", "(3 other clients),token ci,"},
+			{"ci", secret.Path, ""},
+			{"ci", "*&client=repo:corp/secret", ""},
+			{"ci", "*&client=192.0.2.1", ""},
+		} {
 			a, err := s.Page(request(c[0], "?q="+c[1]))
 			got := ""
 			for _, r := range a.Rows {

@@ -15,6 +15,7 @@ import (
 	"modmirror/cmd/internal/api"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/report/metric"
+	"modmirror/mirror/guard/ledger"
 	"modmirror/mirror/web/usage"
 	"modmirror/replicate/cluster"
 	"modmirror/replicate/peer"
@@ -154,8 +155,8 @@ func (u *Usage) figures(r *http.Request, period usage.Period) usage.Figures {
 		}
 	}
 
-	f.Clients = u.config.Ledger.Visible(r, f.Clients, maxRows)
-	f.Refusals = u.config.Ledger.Visible(r, f.Refusals, maxRows)
+	f.Clients = u.config.Ledger.Visible(r, f.Clients, ledger.MostUsed, maxRows)
+	f.Refusals = u.config.Ledger.Visible(r, f.Refusals, ledger.Newest, maxRows)
 	f.AddAffected(u.config.Exposures.Recent())
 	return f
 }
