@@ -74,6 +74,9 @@ type RefusalsOffer struct {
 type Changes struct {
 	Wants []Want    `json:"wants"`
 	Last  time.Time `json:"last"` // publication time of the last version in Wants
+	// Private has the paths of all stored private modules, on the last page. Their lists can change
+	// without a new version, as when a tag is deleted.
+	Private []string `json:"private,omitempty"`
 }
 
 // DescribeRequest is the request body of [ExportVersions].

@@ -190,6 +190,7 @@ func (s *Server) describeGoMod(ctx context.Context, man artifact.Manifest, a *an
 }
 
 func (s *Server) describeList(ctx context.Context, w bundle.Want, a *answer) (err error) {
+	w.Fresh = w.Fresh || s.Private.IsFromGit(w.Module.Path) // only a new list shows that a tag is gone
 	a.List, err = s.readVersions(ctx, w, artifact.OpList)
 	if err == nil {
 		a.Info, err = s.readVersions(ctx, w, artifact.OpLatest)
@@ -201,7 +202,10 @@ func (s *Server) describeList(ctx context.Context, w bundle.Want, a *answer) (er
 // is down, it falls back to the copy in the catalog.
 func (s *Server) readVersions(ctx context.Context, w bundle.Want, op artifact.Op) ([]byte, error) {
 	req := artifact.Request{Op: op, Module: w.Module, Tagged: true, CachedOnly: !w.Fresh}
-	c, err := s.Mirror.Get(ctx, auth.OperatorRequest(ctx), req)
+	operator := auth.OperatorRequest(ctx)
+	operator.Header.Set(artifact.NotesHeader, "true")
+
+	c, err := s.Mirror.Get(ctx, operator, req)
 	if err == nil {
 		defer c.Close()
 	}

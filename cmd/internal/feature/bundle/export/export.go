@@ -67,6 +67,8 @@ type run struct {
 	selection *selection
 	proofs    map[string]*proofs // by checksum database
 	tiles     bundle.Index       // the tiles downloaded so far, for all checksum databases
+
+	storedPrivate []string // see [bundle.Changes.Private]
 }
 
 // Run writes a bundle. If it fails, it leaves no partially written file behind.

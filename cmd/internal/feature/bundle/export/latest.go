@@ -18,6 +18,10 @@ type latestSearch struct {
 	listed []string
 	fresh  bool
 	goMods map[string]modquery.GoMod // those that the node was asked for, by version
+
+	// hasUntagged is true if a version has lost its tag. If the importer has only such versions, "go
+	// install" needs the go.mod of another one as @latest.
+	hasUntagged bool
 }
 
 // next returns the version whose go.mod the search reads next, or "" at its end.
@@ -58,9 +62,10 @@ func (r *run) addNextGoMods(ctx context.Context, searches []*latestSearch) ([]*l
 		}
 		open[mv.Path].goMods[mv.Version] = goMod
 
-		// A private go.mod that was not requested is exported only for its retractions.
+		// A private go.mod that was not requested is exported only if it changes a client's result.
+		isNeeded := !a.Private || len(goMod.Retract) > 0 || open[mv.Path].hasUntagged
 		_, asked := r.selection.wantOf(mv)
-		if asked || a.Mod == nil || a.Private && len(goMod.Retract) == 0 {
+		if asked || a.Mod == nil || !isNeeded {
 			return nil
 		}
 		return r.add(req.Want, a)

@@ -98,7 +98,7 @@ func (r *run) placeModule(l *layout, path string) (err error) {
 			return err
 		}
 	}
-	return nil
+	return l.place("the list of "+path, list) // adds nothing if a version has brought it
 }
 
 func (l *layout) startPart() {

@@ -73,7 +73,13 @@ func (s *selection) wantOf(mv module.Version) (w bundle.Want, asked bool) {
 	return w, asked
 }
 
-func (s *selection) setList(path string, files []file) { s.put("list "+path, files) }
+// setList also selects the module, which may have no version in the bundle.
+func (s *selection) setList(path string, files []file) {
+	if _, isSelected := s.modules[path]; !isSelected {
+		s.modules[path] = moduleSummary{}
+	}
+	s.put("list "+path, files)
+}
 
 func (s *selection) listOf(path string) (files []file) {
 	s.get("list "+path, &files)

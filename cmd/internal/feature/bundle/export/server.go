@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -80,7 +81,13 @@ func (s *Server) Changes(r api.Request, q bundle.ChangesQuery) (bundle.Changes, 
 		page.Wants = append(page.Wants, bundle.Want{Module: c.Manifest.Module, Zip: !c.Manifest.Zip.IsZero()})
 		page.Last = c.At
 	}
-	return page, nil
+	if len(page.Wants) == changesPageSize {
+		return page, nil
+	}
+
+	paths, err := s.Catalog.AllModules(r.Context(), "")
+	page.Private = slices.DeleteFunc(paths, func(path string) bool { return !s.Private.IsServed(path) })
+	return page, err
 }
 
 // File serves the path in the query parameter "path": one of the GOPROXY protocol, one below

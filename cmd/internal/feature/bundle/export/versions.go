@@ -91,6 +91,7 @@ func (r *run) addChanges(ctx context.Context) error {
 		}
 
 		if len(page.Wants) != changesPageSize {
+			r.storedPrivate = page.Private
 			return nil
 		}
 		after = page.Last
@@ -168,9 +169,12 @@ func (r *run) add(w bundle.Want, a answer) error {
 
 // addLists adds the version list and @latest response of each selected module to the bundle. It
 // also adds the go.mod files that the go command reads to find the latest version, because they
-// declare retractions and deprecations.
+// declare retractions and deprecations. The list of any other private module is added if it has notes.
 func (r *run) addLists(ctx context.Context) error {
-	for paths := range slices.Chunk(r.selection.paths(), batchSize) {
+	all := slices.Concat(r.selection.paths(), r.storedPrivate)
+	slices.Sort(all)
+
+	for paths := range slices.Chunk(slices.Compact(all), batchSize) {
 		if err := r.addListsOf(ctx, paths); err != nil {
 			return err
 		}
@@ -190,6 +194,10 @@ func (r *run) addListsOf(ctx context.Context, paths []string) error {
 
 	err := r.describe(ctx, lists, func(req request, a answer) error {
 		path := req.Module.Path
+		notes, hasNotes := artifact.ParseListNotes(a.List, path)
+		if _, isSelected := r.selection.modules[path]; !isSelected && !hasNotes {
+			return nil
+		}
 		if a.Status >= http.StatusInternalServerError {
 			r.addProblem(req.Module, "its list: "+a.Reason)
 		}
@@ -198,8 +206,12 @@ func (r *run) addListsOf(ctx context.Context, paths []string) error {
 		files = r.spool.add(files, bundle.Place{Role: bundle.Latest, Module: req.Module}, a.Info)
 		r.selection.setList(path, files)
 
-		if listed := artifact.ParseList(a.List, path); len(listed) > 0 {
-			s := &latestSearch{path: path, listed: listed, fresh: req.Fresh, goMods: map[string]modquery.GoMod{}}
+		s := &latestSearch{path: path, listed: artifact.ParseList(a.List, path), fresh: req.Fresh,
+			hasUntagged: len(notes.Untagged) > 0, goMods: map[string]modquery.GoMod{}}
+		if latest, err := artifact.ParseInfo(a.Info); err == nil && s.hasUntagged && len(s.listed) == 0 {
+			s.listed = []string{latest.Version}
+		}
+		if len(s.listed) > 0 {
 			searches = append(searches, s)
 		}
 		return r.spool.err
