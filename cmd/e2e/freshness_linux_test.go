@@ -73,15 +73,24 @@ func TestFullNodeDoesNotActOnOldRules(t *testing.T) {
 	s.WaitStatus(full.Process, "/readyz", http.StatusServiceUnavailable)
 	s.WantResponse(full.Process, "/readyz", http.StatusServiceUnavailable, "cannot apply the changes")
 
-	change := func(args ...string) string {
+	wantWarning := func(warnings string) {
 		t.Helper()
-		out, warnings, err := s.TryRun(s.ArgsFor(lead, args...)...)
-		if err != nil || !strings.Contains(warnings, "node n3 does not have this change yet") || strings.Contains(warnings, "node n2") {
-			t.Fatalf("%q: %v, want a warning about n3 only:\n%s", args, err, warnings)
+		if !strings.Contains(warnings, "node n3 does not have this change yet") || strings.Contains(warnings, "node n2") {
+			t.Fatalf("want a warning about n3 only, got:\n%s", warnings)
 		}
-		return strings.TrimSpace(out)
 	}
-	next := harness.CompanyLogin(full.Process, change("token", "add", "next", "--read", harness.CompanyHost))
+	change := func(args ...string) {
+		t.Helper()
+		_, warnings := s.RunUnconfirmed(s.ArgsFor(lead, args...)...)
+		wantWarning(warnings)
+	}
+
+	token, warnings, err := s.TryRun(s.ArgsFor(lead, "token", "add", "next", "--read", harness.CompanyHost)...)
+	if err != nil {
+		t.Fatalf("token add: %v\n%s", err, warnings)
+	}
+	wantWarning(warnings)
+	next := harness.CompanyLogin(full.Process, strings.TrimSpace(token))
 	s.WantResponse(next, harness.ArtifactPath(secret, artifact.Zip), http.StatusServiceUnavailable, "has not applied a new token")
 	s.WantStatus(dev, harness.ArtifactPath(secret, artifact.Zip), http.StatusOK)
 	change("token", "revoke", "dev")

@@ -92,7 +92,7 @@ func TestPolicyWithTheGoCommand(t *testing.T) {
 
 	s.MustStop(c.Process)
 	s.Write("policy.yaml", rules+"waivers:\n- {module: example.com/lib, owner: platform, reason: reviewed, until: 2199-01-01}\n")
-	s.MustRun(s.ArgsFor(a, "policy", "apply", file)...)
+	s.RunUnconfirmed(s.ArgsFor(a, "policy", "apply", file)...)
 	s.WantContains(s.MustRun(s.ArgsFor(b, "policy", "show", "1")...)+"end", rules+"end")
 	s.WantContains(runGoGet(s, b, "v1.0.0", "-u"), "v1.0.0 => v1.3.0\n", "succeeded: true")
 

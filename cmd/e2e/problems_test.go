@@ -51,12 +51,10 @@ func TestProblemsReachEveryPlace(t *testing.T) {
 		waitProblemEverywhere(s, misconfigured, "own-sumdb-key", "no reachable node has its key")
 	})
 
-	s.Subtest("remove warns of a stopped node", func(t *testing.T) {
+	s.Subtest("remove names a stopped node", func(*testing.T) {
 		const want = "node n1 does not have this change yet: it does not respond"
-		_, got, err := s.TryRun(s.ArgsFor(s.WaitLeader(), "remove", "example.com/m@v1.0.0", "--reason", "secret")...)
-		if err != nil || !strings.Contains(got, want) {
-			t.Errorf("modmirror remove: got %q, %v, want success with the warning %q", got, err, want)
-		}
+		_, got := s.RunUnconfirmed(s.ArgsFor(s.WaitLeader(), "remove", "example.com/m@v1.0.0", "--reason", "secret")...)
+		s.WantContains(got, want)
 	})
 
 	s.MustStop(keyless.Process)

@@ -70,6 +70,12 @@ func TestRemoveVersion(t *testing.T) {
 			t.Errorf("modmirror %q prints %q, want %q in it", args, out, text)
 		}
 	}
+	removes := func(text string, args ...string) {
+		t.Helper()
+		if out, _ := s.RunUnconfirmed(args...); !strings.Contains(out, text) {
+			t.Errorf("modmirror %q prints %q, want %q in it", args, out, text)
+		}
+	}
 	before, after := filepath.Join(s.Dir, "before"), filepath.Join(s.Dir, "after")
 	s.MustRun(internal("backup", before)...)
 	s.MustStop(down.Process)
@@ -78,9 +84,9 @@ func TestRemoveVersion(t *testing.T) {
 	wantFailure(s.Site, "not an exact version", internal("remove", bad.Path+"@latest", "--reason", reason)...)
 	wantFailure(s.Site, "is not removed", internal("remove", bad.String(), "--undo", "--reason", reason)...)
 	wantFailure(s.Site, "is not an admin", withToken("reader", "--read=*", "remove", good.String(), "--reason", reason)...)
-	prints("every node deletes", withToken("security", "--admin", "remove", bad.String(), "--reason", reason)...)
-	prints("was not stored", internal("remove", unseen.String(), "--reason", reason)...)
-	prints("example.com/Upper@v1.0.0 is", internal("remove", "example.com/!upper@v1.0.0", "--reason", reason)...)
+	removes("every node deletes", withToken("security", "--admin", "remove", bad.String(), "--reason", reason)...)
+	removes("was not stored", internal("remove", unseen.String(), "--reason", reason)...)
+	removes("example.com/Upper@v1.0.0 is", internal("remove", "example.com/!upper@v1.0.0", "--reason", reason)...)
 	prints(bad.String(), internal("remove", "--list")...)
 	prints("security  remove: "+bad.String()+": "+reason, internal("cluster", "audit")...)
 

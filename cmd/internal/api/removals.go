@@ -140,6 +140,8 @@ type BlocksReport struct {
 	Checked int `json:"checked,omitzero"`
 	// Warnings explains to the user why Blocks may be incomplete.
 	Warnings []string `json:"warnings,omitempty"`
+
+	Confirmation
 }
 
 // Decision is the body of POST /v1/shadowed. With it, an operator declares that [Shadowed] versions

@@ -56,8 +56,11 @@ waiver with "rule: upstream-block" to the policy. modmirror affected lists the c
 			return err
 		}
 
-		err = printResult(out, report, printBlocks)
-		return errors.Join(err, incompleteError(report.Warnings))
+		err = errors.Join(printResult(out, report, printBlocks), incompleteError(report.Warnings))
+		if len(report.Blocks) == 0 {
+			return err // a node that lags cannot lack a block
+		}
+		return errors.Join(err, requireConfirmed(cmd.ErrOrStderr(), report.Confirmation))
 	}
 	return cmd
 }

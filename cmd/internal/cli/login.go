@@ -142,7 +142,7 @@ func logIn(ctx context.Context, session *login.Login, opts login.SignIn) (*login
 	report.Netrc = session.NetrcFile
 
 	if toRevoke != nil {
-		if err := toRevoke.Revoke(ctx); err != nil {
+		if _, err := toRevoke.Revoke(ctx); err != nil {
 			report.Notes = append(report.Notes, fmt.Sprintf(revokeFailedNote, err))
 		}
 	}
@@ -170,7 +170,7 @@ func abortLogin(ctx context.Context, l login.Login, cause error) *loginReport {
 		Problems: []string{login.Printable(cause.Error())},
 		Refused:  true,
 	}
-	if err := l.Revoke(ctx); err != nil {
+	if _, err := l.Revoke(ctx); err != nil {
 		r.Notes = []string{fmt.Sprintf(revokeFailedNote, err)}
 	}
 	return r
@@ -189,7 +189,7 @@ func revokeUnsaved(ctx context.Context, l login.Login) error {
 	// login.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
 	defer cancel()
-	if err := l.Revoke(ctx); err != nil {
+	if _, err := l.Revoke(ctx); err != nil {
 		return fmt.Errorf("the new token stays valid until it expires: %v", err)
 	}
 	return nil

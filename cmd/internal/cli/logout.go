@@ -46,7 +46,12 @@ that no public service learns their names. If the mirror is unavailable, nothing
 		}
 
 		report := &loginReport{URL: session.URL}
-		if err := session.Revoke(ctx); err != nil {
+		revocation, err := session.Revoke(ctx)
+		if len(revocation.Unconfirmed) > 0 {
+			report.Problems = append(report.Problems, "the revocation of the token is committed, but not all nodes "+
+				"have applied it; if the token has leaked, tell the mirror's operator")
+		}
+		if err != nil {
 			if !*force {
 				return fmt.Errorf("the token is not revoked: %w; try again later, or use --force", err)
 			}

@@ -43,7 +43,8 @@ func policyApplyCommand() *cobra.Command {
 changes nothing. To remove all rules, apply a file that says "rules: []". A warning names each rule
 that FILE drops or changes.
 
-A duration in words, such as "48 hours", is stored as 2d, and the stored policy is then reformatted.`,
+A duration in words, such as "48 hours", is stored as 2d, and the stored policy is then reformatted.` +
+			unconfirmedHelp,
 		Example: `  modmirror policy apply policy.yaml`,
 		Args:    cobra.ExactArgs(1),
 	}
@@ -58,7 +59,6 @@ A duration in words, such as "48 hours", is stored as 2d, and the stored policy 
 		if err != nil {
 			return err
 		}
-		defer printUnconfirmed(cmd.ErrOrStderr(), applied.Unconfirmed)
 		if !out.asJSON {
 			printNodeWarnings(cmd, applied.Warnings)
 		}
@@ -67,7 +67,8 @@ A duration in words, such as "48 hours", is stored as 2d, and the stored policy 
 		if applied.Unchanged {
 			result = "is unchanged"
 		}
-		return out.result(applied, "policy %d %s\n", applied.Version, result)
+		err = out.result(applied, "policy %d %s\n", applied.Version, result)
+		return errors.Join(err, requireConfirmed(cmd.ErrOrStderr(), applied.Confirmation))
 	}
 	return cmd
 }

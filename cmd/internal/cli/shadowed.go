@@ -45,7 +45,7 @@ with permission to read the module get them again.` + patternHelp,
 			Short: "Keep refusing public versions that a third party published",
 			Long: `Disown declares that a third party published these versions under your name. They stay refused, and
 the alert clears. Their version numbers cannot be used again, because checksum databases never
-forget a record. modmirror who lists the clients that fetched them.` + patternHelp,
+forget a record. modmirror who lists the clients that fetched them.` + patternHelp + unconfirmedHelp,
 			Example: "  modmirror private disown git.example.com/acme/lib",
 			Args:    cobra.ExactArgs(1),
 		}),
@@ -74,8 +74,13 @@ func shadowedCommand(decision artifact.Ownership, cmd *cobra.Command) *cobra.Com
 		if err != nil {
 			return err
 		}
-		defer printUnconfirmed(cmd.ErrOrStderr(), report.Unconfirmed)
-		return errors.Join(printResult(out, report, printShadowed), incompleteError(report.Warnings))
+
+		err = errors.Join(printResult(out, report, printShadowed), incompleteError(report.Warnings))
+		if decision == artifact.Disowned {
+			return errors.Join(err, requireConfirmed(cmd.ErrOrStderr(), report.Confirmation))
+		}
+		printUnconfirmed(cmd.ErrOrStderr(), report.Unconfirmed)
+		return err
 	}
 	return cmd
 }

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"errors"
 	"fmt"
 
 	"github.com/spf13/cobra"
@@ -50,8 +51,9 @@ a new token from modmirror token rotate. Mirrors that import bundles need the ne
 		if err != nil {
 			return err
 		}
-		defer printUnconfirmed(cmd.ErrOrStderr(), answer.Unconfirmed)
-		return out.result(answer, "%s\n", printable.Text(answer.Key))
+
+		err = out.result(answer, "%s\n", printable.Text(answer.Key))
+		return errors.Join(err, requireConfirmed(cmd.ErrOrStderr(), answer.Confirmation))
 	}
 	return cmd
 }

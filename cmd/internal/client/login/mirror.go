@@ -134,10 +134,10 @@ func (l *Login) IsAncestorOf(ctx context.Context, next *Login) (bool, error) {
 }
 
 // Revoke revokes the login's token. It is not an error if the token is already invalid.
-func (l *Login) Revoke(ctx context.Context) error {
-	_, err := l.Call(ctx, api.RevokeOwnToken.Method, api.RevokeOwnToken.Path, []byte("{}"))
+func (l *Login) Revoke(ctx context.Context) (api.Confirmation, error) {
+	revoked, err := api.RevokeOwnToken.Call(ctx, l, api.Revocation{})
 	if Status(err) == http.StatusUnauthorized {
-		return nil
+		return api.Confirmation{}, nil
 	}
-	return err
+	return revoked.Confirmation, err
 }
