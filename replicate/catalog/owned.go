@@ -52,16 +52,20 @@ const (
 
 // NewPersonalSecret returns the secret of a new personal token, and its hash.
 func NewPersonalSecret() (secret string, hash [sha256.Size]byte) {
-	return newSecret(personalSecretPrefix)
+	return PersonalSecretFrom(rand.Text())
+}
+
+// PersonalSecretFrom is like [NewPersonalSecret], but the caller supplies the random part.
+func PersonalSecretFrom(random string) (secret string, hash [sha256.Size]byte) {
+	return withHash(personalSecretPrefix + random)
 }
 
 // NewSessionSecret returns the secret of a new session, and its hash.
 func NewSessionSecret() (secret string, hash [sha256.Size]byte) {
-	return newSecret(sessionSecretPrefix)
+	return withHash(sessionSecretPrefix + rand.Text())
 }
 
-func newSecret(prefix string) (string, [sha256.Size]byte) {
-	secret := prefix + rand.Text()
+func withHash(secret string) (string, [sha256.Size]byte) {
 	return secret, sha256.Sum256([]byte(secret))
 }
 

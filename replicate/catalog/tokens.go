@@ -78,8 +78,11 @@ func (t Token) ID() string {
 }
 
 // NewSecret returns a new secret for the CI token t, and stores the secret's hash in t.Hash.
-func (t *Token) NewSecret() string {
-	secret := tokenPrefix + t.ID() + "_" + rand.Text()
+func (t *Token) NewSecret() string { return t.SecretFrom(rand.Text()) }
+
+// SecretFrom is like [Token.NewSecret], but the caller supplies the random part.
+func (t *Token) SecretFrom(random string) string {
+	secret := tokenPrefix + t.ID() + "_" + random
 	t.Hash = sha256.Sum256([]byte(secret))
 	return secret
 }

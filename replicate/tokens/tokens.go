@@ -32,6 +32,10 @@ const (
 	DefaultLifetime = 30 * 24 * time.Hour // applies to personal tokens
 	DefaultMax      = 90 * 24 * time.Hour
 	DefaultSession  = 12 * time.Hour
+
+	// DefaultMaxSSO replaces DefaultMax for a person from the identity provider. It is short, because
+	// the mirror learns only at a sign-in that the person has left a group or the company.
+	DefaultMaxSSO = 7 * 24 * time.Hour
 )
 
 // commitTimeout limits how long a request waits for a leader. It is short because a person is
@@ -41,8 +45,10 @@ const commitTimeout = 8 * time.Second
 // Catalog reads and commits tokens. A replicate.Tokens implements it.
 type Catalog interface {
 	Now() time.Time // returns the cluster time
+	TokenOf(ctx context.Context, secret string) (catalog.Token, error)
 	TokenByID(ctx context.Context, id string) (catalog.Token, error)
 	OwnedTokens(ctx context.Context, owner string) ([]catalog.Token, error)
+	IsRevoked(ctx context.Context, hash [sha256.Size]byte) (bool, error)
 	Issue(ctx context.Context, c catalog.IssueCommand) error
 	RevokeOwned(ctx context.Context, owner, id, by string) error
 }
@@ -51,9 +57,14 @@ type Catalog interface {
 type Config struct {
 	Catalog Catalog
 	Sync    func(context.Context) error // waits until Catalog has all committed entries
-	Max     time.Duration               // maximum lifetime of a personal token; defaults to DefaultMax
+	Max     time.Duration               // maximum lifetime of a personal token; see [Tokens.Lifetimes]
 	Session time.Duration               // lifetime of a session; defaults to DefaultSession
 	Log     *slog.Logger                // if nil, nothing is logged
+
+	// AllApplied implements [Tokens.AllApplied].
+	AllApplied func(context.Context) bool
+	// Audit commits an entry to the audit log, unless the log has an identical one.
+	Audit func(context.Context, catalog.Audit) error
 
 	// Limit reduces a person's rights to those that the current sign-in rules grant. It returns an
 	// error if the rules no longer admit the person. If Limit is nil, rights are not reduced.
@@ -70,16 +81,19 @@ type Tokens struct {
 
 // New returns a Tokens, using defaults for the unset fields of c.
 func New(c Config) *Tokens {
-	c.Max = cmp.Or(c.Max, DefaultMax)
-	c.Session = min(cmp.Or(c.Session, DefaultSession), c.Max)
+	c.Session = min(cmp.Or(c.Session, DefaultSession), cmp.Or(c.Max, DefaultMax))
 	c.Log = cmp.Or(c.Log, slog.New(slog.DiscardHandler))
 	return &Tokens{config: c, syncer: syncer{sync: c.Sync, lock: make(task.Semaphore, 1)}}
 }
 
-// Lifetimes returns the default and maximum lifetimes of a personal token, and the lifetime of a
-// session.
-func (s *Tokens) Lifetimes() (standard, longest, session time.Duration) {
-	return min(DefaultLifetime, s.config.Max), s.config.Max, s.config.Session
+// Lifetimes returns the default and maximum lifetimes of a personal token of r. Unless Config.Max is
+// set, the maximum is DefaultMaxSSO for a person, and DefaultMax for the holder of a CI token.
+func (s *Tokens) Lifetimes(r *auth.Reader) (standard, longest time.Duration) {
+	longest = cmp.Or(s.config.Max, DefaultMax)
+	if r.Person != "" {
+		longest = cmp.Or(s.config.Max, DefaultMaxSSO)
+	}
+	return min(DefaultLifetime, longest), longest
 }
 
 // ReaderOf returns the identity and the rights of a client that presents t.
@@ -166,20 +180,76 @@ func (s *Tokens) Session(ctx context.Context, r *auth.Reader,
 	return secret, t, err
 }
 
+// EndSession revokes the session with the given secret, if there is one. It also finds a session that
+// the sign-in rules refuse at the moment, which a later change of the rules would make valid again.
+func (s *Tokens) EndSession(ctx context.Context, secret string) error {
+	if !catalog.IsSessionSecret(secret) {
+		return nil
+	}
+
+	t, err := s.config.Catalog.TokenOf(ctx, secret)
+	if errors.Is(err, fs.ErrNotExist) { // another node may just have made it
+		if _, err := s.CatchUp(ctx, secret); err != nil {
+			return err
+		}
+		t, err = s.config.Catalog.TokenOf(ctx, secret)
+	}
+
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return nil
+	case err != nil:
+		return err
+	}
+	return s.revoke(ctx, t.Owner, t.ID(), t.Owner)
+}
+
 // Request holds the parameters for a new personal token.
 type Request struct {
 	Hash     [sha256.Size]byte // from [catalog.NewPersonalSecret]
 	Label    string
-	Lifetime time.Duration // zero means DefaultLifetime; capped at Config.Max
+	Lifetime time.Duration // zero means the default; capped at the maximum of [Tokens.Lifetimes]
 }
 
 // Issue returns a new personal token with the rights of r. A repeated request returns the same
-// token.
+// token, or an error if that was revoked meanwhile. After an error, the caller must not reveal the
+// secret, because the audit log may lack the token.
 func (s *Tokens) Issue(ctx context.Context, r *auth.Reader, req Request) (catalog.Token, error) {
-	if req.Lifetime <= 0 {
-		req.Lifetime = DefaultLifetime
+	isRevoked, err := s.config.Catalog.IsRevoked(ctx, req.Hash)
+	if err != nil {
+		return catalog.Token{}, err
 	}
-	return s.derive(ctx, r, s.newToken(catalog.Personal, req.Hash, req.Label, min(req.Lifetime, s.config.Max)))
+	if isRevoked {
+		return catalog.Token{}, artifact.Rejected("this request was sent before, and its token has since been revoked")
+	}
+
+	standard, longest := s.Lifetimes(r)
+	if req.Lifetime <= 0 {
+		req.Lifetime = standard
+	}
+
+	// A client that disconnects must not get a token without its audit entry.
+	ctx = context.WithoutCancel(ctx)
+	t, err := s.derive(ctx, r, s.newToken(catalog.Personal, req.Hash, req.Label, min(req.Lifetime, longest)))
+	if err != nil {
+		return catalog.Token{}, err
+	}
+	if t.Admin {
+		return t, s.auditAdminToken(ctx, t)
+	}
+	return t, nil
+}
+
+// auditAdminToken records a personal token with the admin role. The entry depends only on the stored
+// token, so a repeated request adds no second one.
+func (s *Tokens) auditAdminToken(ctx context.Context, t catalog.Token) error {
+	ctx, cancel := context.WithTimeout(ctx, commitTimeout)
+	defer cancel()
+
+	reason := fmt.Sprintf("personal token %s %q with the admin role, expires %s",
+		t.ID(), t.Label, t.Expires.UTC().Format(time.RFC3339))
+	entry := catalog.Audit{Time: t.Created, Actor: t.Owner, Action: catalog.ActionTokenAdd, Reason: reason}
+	return explain(s.config.Audit(ctx, entry), "the audit log cannot record a token with the admin role now; try again")
 }
 
 // Now returns the cluster time, by which tokens are created and expire.
@@ -270,6 +340,9 @@ func (s *Tokens) Revoke(ctx context.Context, r *auth.Reader, id string) (catalog
 	}
 	return catalog.Token{}, artifact.Rejected("%s has no token %.100q; see modmirror token list", r.Name, id)
 }
+
+// AllApplied waits briefly, and reports whether all nodes have applied the revocations so far.
+func (s *Tokens) AllApplied(ctx context.Context) bool { return s.config.AllApplied(ctx) }
 
 // RevokePerson revokes all of a person's tokens and sessions, and invalidates any sign-in in
 // progress. It returns the person's tokens as they were in this node's catalog before the

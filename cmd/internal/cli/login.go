@@ -50,7 +50,7 @@ and downloads a module as a check. Without a URL, it renews the last login.`,
 		"request your admin role, for commands such as policy apply; also at each renewal")
 	noBrowser := cmd.Flags().Bool("no-browser", false, "print a URL and a code, and open no browser")
 	expires := cmd.Flags().String("expires", "",
-		"`lifetime` of the token, such as 7d (default: 30d, or the mirror's maximum)")
+		"`lifetime` of the token, such as 12h (default: 30d or the mirror's maximum, which is 7d with SSO unless changed)")
 	out := outputFlag(cmd)
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {

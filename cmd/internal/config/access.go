@@ -16,7 +16,7 @@ type Access struct {
 	Trusted      []string // address ranges of trusted reverse proxies
 	OIDC         Issuers
 
-	PersonalMax Period // the longest lifetime of a personal token
+	PersonalMax Period // the longest lifetime of a personal token; 0 means the defaults of package tokens
 	Session     Period // the lifetime of a session
 
 	WebhookSecret string
@@ -25,9 +25,9 @@ type Access struct {
 func (c *Access) flags(fs *pflag.FlagSet) {
 	fs.BoolVar(&c.RequireLogin, "require-login", false,
 		"require a token for public modules and the pages, too; /healthz, /readyz and /metrics stay open")
-	c.PersonalMax = Period(tokens.DefaultMax)
 	c.Session = Period(tokens.DefaultSession)
-	fs.Var(&c.PersonalMax, "personal-token-max", "maximum lifetime of a personal token")
+	fs.Var(&c.PersonalMax, "personal-token-max",
+		"maximum lifetime of a personal token; 0 means 7d after SSO, and 90d after a sign-in with a CI token")
 	fs.Var(&c.Session, "session-lifetime", "time after which a browser must sign in again")
 	fs.StringVar(&c.WebhookSecret, "webhook-secret-file", "",
 		"`file` with the secret of webhooks that announce new tags of private modules")
@@ -38,8 +38,10 @@ func (c *Access) flags(fs *pflag.FlagSet) {
 }
 
 func (c *Access) validate() error {
-	if err := checkLifetime("personal-token-max", c.PersonalMax); err != nil {
-		return err
+	if c.PersonalMax != 0 {
+		if err := checkLifetime("personal-token-max", c.PersonalMax); err != nil {
+			return err
+		}
 	}
 	if err := checkLifetime("session-lifetime", c.Session); err != nil {
 		return err

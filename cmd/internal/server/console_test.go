@@ -238,7 +238,7 @@ func TestAdminPages(t *testing.T) {
 			return visitor{t: z.t, node: lead, secret: found[1]}
 		}
 		boss = boss.signedIn()
-		ci := holder(boss.want(200, "POST /admin/tokens/add", "name=ci|read=example.com/a, example.com/b|lifetime=1d", "only once"))
+		ci := holder(boss.want(200, "POST /admin/tokens/add", "name=ci|read=example.com/a, example.com/b|lifetime=1d", "Copy it now"))
 		ci.want(200, "GET /v1/me", "", "example.com/b")
 		ci.want(403, "GET /admin/tokens", "")
 		boss.want(400, "POST /admin/tokens/add", "name=<i>|read=example.com|lifetime=1d")

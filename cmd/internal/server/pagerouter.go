@@ -7,6 +7,7 @@ import (
 
 	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/feature/signin/account"
+	"modmirror/cmd/internal/feature/website/console"
 	"modmirror/mirror"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth"
@@ -33,12 +34,18 @@ func (g pageGuard) handler(route Route) http.Handler {
 	o.NoLogin = route.right == anyone
 	o.OwnLogin = route.right >= loggedIn
 	o.Form = isForm
+
+	isAdminForm := isForm && route.right == adminToken
+	resend := account.OfferResend(g.site, console.MaxForm)
 	h := g.mirror.Wrap(o, func(w http.ResponseWriter, r *http.Request) error {
-		if err := g.check(r, route.right, isForm); err != nil {
+		switch err := g.check(r, route.right, isForm); {
+		case err == nil:
+			route.handler.page.ServeHTTP(w, r)
+		case isAdminForm && errors.Is(err, artifact.ErrLogin) && account.CanSignIn(r):
+			resend.ServeHTTP(w, r)
+		default:
 			g.site.SendError(w, r, err)
-			return nil
 		}
-		route.handler.page.ServeHTTP(w, r)
 		return nil
 	})
 

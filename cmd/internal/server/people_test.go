@@ -27,7 +27,7 @@ func signedIn(z *zones, at *simNode, id tokens.Identity) (session, token string)
 	if err == nil {
 		row, err = p.Issue(ctx, new(tokens.ReaderOf(row)), tokens.Request{Hash: hash, Label: "laptop", Lifetime: 1000 * 24 * time.Hour})
 	}
-	if err != nil || time.Until(row.Expires) > tokens.DefaultMax {
+	if err != nil || time.Until(row.Expires) > tokens.DefaultMaxSSO {
 		z.t.Errorf("sign in %s: expires %v, %v", id.Name, row.Expires, err)
 	}
 	return session, token

@@ -53,10 +53,13 @@ func Open(parts Config) (*Credentials, error) {
 	c.People = tokens.New(tokens.Config{
 		Catalog: replica.Tokens,
 		Sync:    parts.Cluster.Raft.Sync,
+		Audit:   replica.Proposer.Audit,
 		Log:     parts.Log,
 		Limit:   c.Issuers.limit,
 		Max:     time.Duration(settings.PersonalMax),
 		Session: time.Duration(settings.Session),
+
+		AllApplied: func(ctx context.Context) bool { return len(parts.Cluster.Confirm(ctx)) == 0 },
 	})
 
 	current := currentTokens{

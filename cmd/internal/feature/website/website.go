@@ -167,6 +167,7 @@ func (w *Website) Console(bindings func() []api.Binding) *console.Console {
 		Guard:     c.Guard,
 		Access:    c.Access,
 		Replica:   c.Replica,
+		Raft:      c.Cluster.Raft,
 		Freshness: c.Cluster.Freshness,
 		Observer:  c.Cluster.Observer,
 		Usage:     w.Usage.figures,

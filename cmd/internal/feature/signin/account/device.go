@@ -52,7 +52,8 @@ func (p *Pages) startDevice(w http.ResponseWriter, r *http.Request) error {
 		return layout.BadRequest("the lifetime is negative")
 	}
 
-	standard, longest, _ := p.config.People.Lifetimes()
+	// The approver is not known yet, and may have a lower limit.
+	standard, longest := p.config.People.Lifetimes(&auth.Reader{})
 	s.Lifetime = min(cmp.Or(s.Lifetime, int64(standard/time.Second)), int64(longest/time.Second))
 	s.Label = catalog.Label(s.Label)
 
@@ -161,7 +162,8 @@ func (p *Pages) serveDevice(w http.ResponseWriter, r *http.Request, key deviceKe
 	q, err := p.logins.Look(r.Context(), reader, key)
 	page.Request = q
 	page.Remote = q.IsRemote(key, page.Browser)
-	page.Until = page.Now.Add(time.Duration(q.Lifetime) * time.Second)
+	_, longest := p.config.People.Lifetimes(reader)
+	page.Until = page.Now.Add(min(time.Duration(q.Lifetime)*time.Second, longest))
 
 	page.Reader = new(*reader) // modify a copy, because other requests share reader
 	page.Reader.Admin = reader.Admin && q.Admin && !page.Remote

@@ -11,14 +11,16 @@ import (
 // the sign-in page. If session cookies would not work, it leaves the 401 alone, and the browser
 // prompts for a token.
 func LeadToSignIn(w http.ResponseWriter, r *http.Request) http.ResponseWriter {
-	isBrowser := layout.WantsHTML(r) && !layout.WantsJSON(r)
-	if !isBrowser || r.Header["Authorization"] != nil {
-		return w
-	}
-	if !keepsCookies(r) || r.URL.Path == "/signin" {
+	if !CanSignIn(r) || r.URL.Path == "/signin" {
 		return w
 	}
 	return &redirector{ResponseWriter: w, request: r}
+}
+
+// CanSignIn reports whether r comes from a browser that has no credential, and would keep a session.
+func CanSignIn(r *http.Request) bool {
+	isBrowser := layout.WantsHTML(r) && !layout.WantsJSON(r)
+	return isBrowser && r.Header["Authorization"] == nil && keepsCookies(r)
 }
 
 type redirector struct {

@@ -1,7 +1,6 @@
 package account
 
 import (
-	"errors"
 	"net/http"
 	"net/url"
 	"slices"
@@ -153,6 +152,10 @@ func (p *Pages) redeem(r *http.Request, provider *oidc.Provider,
 		return "", expires, err
 	}
 
+	if err := p.endSession(r); err != nil {
+		return "", expires, err
+	}
+
 	identity := tokens.Identity{
 		Name:    person.Person,
 		Read:    person.Read,
@@ -180,6 +183,10 @@ func (p *Pages) signInWithToken(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return p.sendSignIn(w, r, page, err)
 	}
+	if err := p.endSession(r); err != nil {
+		return p.sendSignIn(w, r, page, err)
+	}
+
 	secret, token, err := p.config.People.Session(r.Context(), reader, p.browserLabel(r))
 	if err != nil {
 		return p.sendSignIn(w, r, page, err)
@@ -190,19 +197,16 @@ func (p *Pages) signInWithToken(w http.ResponseWriter, r *http.Request) error {
 	return nil
 }
 
+// endSession revokes the session in the browser's cookie. A sign-in calls it before it replaces the
+// cookie, so a browser has only one session, and a sign-out leaves none.
+func (p *Pages) endSession(r *http.Request) error {
+	return p.config.People.EndSession(r.Context(), SessionSecret(r))
+}
+
 // signOut revokes the session. It deletes the cookie even if the revocation fails.
 func (p *Pages) signOut(w http.ResponseWriter, r *http.Request) error {
 	deleteCookie(w, r, sessionCookie)
-	reader, err := p.config.Access.Reader(r)
-	if err == nil && reader.Session {
-		const currentSession = ""
-		_, err = p.config.People.Revoke(r.Context(), reader, currentSession)
-	} else if errors.Is(err, artifact.ErrPolicy) {
-		// The caller is not signed in, or uses an edge's token, so there is no session to revoke.
-		err = nil
-	}
-
-	if err != nil && !errors.Is(err, artifact.ErrLogin) {
+	if err := p.endSession(r); err != nil {
 		return layout.Errorf(http.StatusServiceUnavailable, "This browser is signed out, but the mirror cannot revoke "+
 			"the session now. It ends when it expires, or when you revoke it on your account page.")
 	}

@@ -2,6 +2,7 @@ package account
 
 import (
 	"context"
+	"crypto/sha256"
 	"encoding/base64"
 	"encoding/json"
 	"fmt"
@@ -38,6 +39,10 @@ func (c *fakeCatalog) TokenByID(_ context.Context, id string) (catalog.Token, er
 		return t, nil
 	}
 	return catalog.Token{}, fs.ErrNotExist
+}
+
+func (c *fakeCatalog) TokenOf(ctx context.Context, secret string) (catalog.Token, error) {
+	return c.TokenByID(ctx, catalog.HashID(sha256.Sum256([]byte(secret))))
 }
 
 func (*fakeCatalog) Now() time.Time { return time.Now().UTC() }
@@ -90,7 +95,7 @@ func newSite(t *testing.T) *site {
 		}
 		t.Cleanup(v.Close)
 		s.nodes[i] = New(Config{Site: layout.New(layout.Config{SignIn: true}), Access: auth.New(auth.Config{}),
-			People: tokens.New(tokens.Config{Catalog: s.catalog}), Providers: v.Providers,
+			People: tokens.New(tokens.Config{Catalog: s.catalog, Sync: func(context.Context) error { return nil }}), Providers: v.Providers,
 			Ask: func(ctx context.Context, m PeerMessage) (json.RawMessage, error) {
 				if answer, _ := s.nodes[1-i].AnswerPeer(ctx, m); answer != nil {
 					return json.Marshal(answer)

@@ -24,6 +24,8 @@ type accountPage struct {
 	Days, MaxDays    int // the default and the longest lifetime of a new token
 	Problem          string
 	Revoked          bool
+	Unconfirmed      bool   // a node has not applied the revocation
+	Once             string // see [layout.NewOnce]
 	Install          installation
 }
 
@@ -50,7 +52,7 @@ func (p *Pages) sendAccount(w http.ResponseWriter, r *http.Request, problem erro
 		return err
 	}
 
-	standard, longest, _ := p.config.People.Lifetimes()
+	standard, longest := p.config.People.Lifetimes(reader)
 	page := accountPage{
 		Frame:   p.config.Site.Frame(r, "Your account"),
 		Reader:  reader,
@@ -58,6 +60,9 @@ func (p *Pages) sendAccount(w http.ResponseWriter, r *http.Request, problem erro
 		Days:    days(standard),
 		MaxDays: days(longest),
 		Revoked: r.URL.Query().Has("revoked"),
+		Once:    layout.NewOnce(r),
+
+		Unconfirmed: r.URL.Query().Has("unconfirmed"),
 	}
 	page.Install = p.config.Programs.installation(page.URL)
 	if providers := p.config.Providers(); len(providers) > 0 {
@@ -98,18 +103,28 @@ func (p *Pages) changeAccount(w http.ResponseWriter, r *http.Request) error {
 		if _, err := p.config.People.Revoke(r.Context(), reader, id); err != nil {
 			return p.sendAccount(w, r, err)
 		}
-		layout.Redirect(w, r, "/account?revoked")
+
+		next := "/account?revoked"
+		if !p.config.People.AllApplied(r.Context()) {
+			next = "/account?unconfirmed"
+		}
+		layout.Redirect(w, r, next)
 		return nil
 	}
 
-	_, longest, _ := p.config.People.Lifetimes()
+	_, longest := p.config.People.Lifetimes(reader)
 	lifetimeDays, err := strconv.Atoi(form.Get("days"))
 	if err != nil || lifetimeDays < 1 || lifetimeDays > days(longest) {
 		return p.sendAccount(w, r, layout.BadRequest("a token lasts from 1 to %d days", days(longest)))
 	}
 
+	random, err := layout.FormSecret(r, form)
+	if err != nil {
+		return p.sendAccount(w, r, err)
+	}
+
 	setup := p.config.Setup(r)
-	secret, hash := catalog.NewPersonalSecret()
+	secret, hash := catalog.PersonalSecretFrom(random)
 	q := tokens.Request{Hash: hash, Label: form.Get("label"), Lifetime: time.Duration(lifetimeDays) * day}
 	token, err := p.config.People.Issue(r.Context(), reader, q)
 	if err != nil {

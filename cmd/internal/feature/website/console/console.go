@@ -43,6 +43,7 @@ type Config struct {
 	Guard     *guard.Guard
 	Access    *auth.Access
 	Replica   *replicate.Node
+	Raft      *cluster.RaftLog
 	Freshness *cluster.Freshness
 	Proxies   fairshare.Proxies
 	Observer  *cluster.Observer
@@ -59,10 +60,10 @@ type Console struct{ config Config }
 // New returns a Console.
 func New(c Config) *Console { return &Console{c} }
 
-const (
-	maxForm = 4 * artifact.MaxPolicyText // in bytes; URL encoding can triple the size of a policy
-	maxRows = 500                        // maximum number of table rows shown on a page
-)
+// MaxForm is the maximum size of a form, in bytes. URL encoding can triple the size of a policy.
+const MaxForm = 4 * artifact.MaxPolicyText
+
+const maxRows = 500 // maximum number of table rows shown on a page
 
 // tab is one of the pages under /admin/.
 type tab struct {

@@ -45,13 +45,16 @@ func (c *Console) newPageState(w http.ResponseWriter, r *http.Request, title str
 		status: http.StatusOK,
 	}
 	if r.Method == http.MethodPost {
-		v.Form, err = layout.ReadForm(w, r, maxForm)
+		v.Form, err = layout.ReadForm(w, r, MaxForm)
 	}
 	return v, err
 }
 
 // Tabs returns the admin pages, for use in templates.
 func (*pageState) Tabs() []tab { return tabs }
+
+// Once returns the value for the field [layout.OnceField] of a form that creates a secret.
+func (v *pageState) Once() string { return layout.NewOnce(v.r) }
 
 func (v *pageState) render(w http.ResponseWriter) error {
 	if err := cmp.Or(v.config.Freshness.Err(), v.config.Replica.Leaderless()); err != nil {
@@ -116,6 +119,9 @@ func (v *pageState) showSuccess(c api.Confirmation, format string, args ...any) 
 // no effect or only partly succeeded.
 func (v *pageState) showOutcome(s layout.State, c api.Confirmation, format string, args ...any) {
 	v.Form = nil
+	if len(c.Unconfirmed) > 0 && s == layout.OK {
+		s = layout.Warn
+	}
 	v.addNotice(s, format, args...)
 
 	for _, n := range c.Unconfirmed {
@@ -123,22 +129,8 @@ func (v *pageState) showOutcome(s layout.State, c api.Confirmation, format strin
 		if n.Answers {
 			why = "It is behind in the Raft log."
 		}
-		v.addNotice(layout.Warn, "Node %s does not have this change yet. %s", n.Name, why)
+		v.addNotice(layout.Warn, "Node %s does not have this change yet, although it is committed. %s", n.Name, why)
 	}
-}
-
-// question holds the data for the "confirm" template.
-type question struct{ Title, Effect, Button string }
-
-// confirmed reports whether the user has confirmed the action. If not, it switches to a
-// confirmation page that displays the given question.
-func (v *pageState) confirmed(q question) bool {
-	if v.Form.Has("confirmed") {
-		return true
-	}
-	v.template = "confirm"
-	v.Data = q
-	return false
 }
 
 // firstRows returns at most maxRows rows, and adds a notice to the page if there are more.

@@ -6,6 +6,7 @@ import (
 
 	"modmirror/cmd/internal/api"
 	"modmirror/mirror/web/layout"
+	"modmirror/replicate/catalog"
 )
 
 func showRemovals(v *pageState) error {
@@ -28,6 +29,7 @@ func changeRemoval(v *pageState) error {
 		Title:  "Remove " + target + "?",
 		Effect: "All nodes refuse this version and delete its zip. Builds that need it fail.",
 		Button: "Remove",
+		Action: catalog.ActionRemove,
 	}
 	if removal.Undo {
 		result = "no longer removed"
@@ -35,6 +37,7 @@ func changeRemoval(v *pageState) error {
 			Title:  "Undo the removal of " + target + "?",
 			Effect: "Clients get this version again, if its source still has it.",
 			Button: "Undo the removal",
+			Action: catalog.ActionUndoRemove,
 		}
 	}
 

@@ -2,6 +2,8 @@ package console
 
 import (
 	"cmp"
+	"encoding/hex"
+	"net/http"
 	"slices"
 	"strings"
 	"time"
@@ -9,6 +11,7 @@ import (
 	"modmirror/cmd/internal/api"
 	"modmirror/mirror/base/units"
 	"modmirror/mirror/web/layout"
+	"modmirror/replicate/catalog"
 )
 
 // tokensPage holds the data for the "tokens" template.
@@ -73,7 +76,10 @@ func addToken(v *pageState) (err error) {
 		return err
 	}
 
-	secret, hash := api.NewSecret(q.Name)
+	secret, hash, err := v.secretFor(q.Name)
+	if err != nil {
+		return err
+	}
 	q.Hash = hash
 	return showSecret(v, api.AddToken, q, secret)
 }
@@ -92,20 +98,44 @@ func rotate(v *pageState) (err error) {
 		return err
 	}
 
-	secret, hash := api.NewSecret(q.Name)
+	secret, hash, err := v.secretFor(q.Name)
+	if err != nil {
+		return err
+	}
 	q.Hash = hash
 	return showSecret(v, api.RotateToken, q, secret)
 }
 
-// showSecret commits a token and displays its secret. The secret is not stored, so this response is
-// the only chance to see it.
+// secretFor returns the secret that the form gives to a token, and its hash. A repeat of the form gets
+// the same secret, so it must not bring back one that has ended.
+func (v *pageState) secretFor(name string) (secret, hash string, _ error) {
+	random, err := layout.FormSecret(v.r, v.Form)
+	if err != nil {
+		return "", "", err
+	}
+	t := catalog.Token{Name: name}
+	secret = t.SecretFrom(random)
+
+	isRevoked, err := v.config.Replica.Catalog.IsRevoked(v.r.Context(), t.Hash)
+	if err != nil {
+		return "", "", err
+	}
+	if isRevoked {
+		return "", "", layout.Errorf(http.StatusConflict, "this form was sent before, and the token %s has since "+
+			"been rotated or revoked; nothing was changed now", name)
+	}
+	return secret, hex.EncodeToString(t.Hash[:]), nil
+}
+
+// showSecret commits a token and displays its secret. The secret is not stored, so only a repeat of
+// this request can show it again.
 func showSecret[Q any](v *pageState, e api.Endpoint[Q, api.Token], request Q, secret string) error {
 	t, err := call(v, e, request)
 	if err != nil {
 		return err
 	}
 
-	v.showSuccess(t.Confirmation, "The token %s has the secret below. Copy it now: it is shown only once.", t.Name)
+	v.showSuccess(t.Confirmation, "The token %s has the secret below. Copy it now: no other page shows it.", t.Name)
 	v.warn(t.Warnings)
 	v.Secret = t.WithKey(secret)
 	return nil
@@ -117,7 +147,13 @@ func revoke(v *pageState) error {
 	if v.Form.Has("person") {
 		what = "all tokens and sessions of " + q.Person
 	}
-	if !v.confirmed(question{Title: "Revoke " + what + "?", Effect: "This cannot be undone.", Button: "Revoke"}) {
+	prompt := question{
+		Title:  "Revoke " + what + "?",
+		Effect: "This cannot be undone.",
+		Button: "Revoke",
+		Action: catalog.ActionTokenRevoke,
+	}
+	if !v.confirmed(prompt) {
 		return nil
 	}
 

@@ -1,0 +1,197 @@
+package server
+
+import (
+	"regexp"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"modmirror/replicate/catalog"
+)
+
+var (
+	hiddenField = regexp.MustCompile(`<input type="hidden" name="(once|seen)" value="([^"]*)"`)
+	shownSecret = regexp.MustCompile(`id="secret">([^<]+)`)
+)
+
+// withHidden adds the fields to form with which the page's form is recognized when it is repeated.
+func withHidden(page, form string) string {
+	for _, field := range hiddenField.FindAllStringSubmatch(page, -1) {
+		form += "|" + field[1] + "=" + field[2]
+	}
+	return form
+}
+
+// secretOn returns the new secret that a page shows, or "".
+func secretOn(page string) string {
+	if found := shownSecret.FindStringSubmatch(page); found != nil {
+		return found[1]
+	}
+	return ""
+}
+
+// sendEverywhere sends a form to all nodes at once and then once more, as a double click and a reload
+// do behind a balancer. It returns the secret, which all responses must show.
+func (z *zones) sendEverywhere(v visitor, route, form string) string {
+	secrets := make([]string, len(z.nodes))
+	var clicks sync.WaitGroup
+	for i, n := range z.nodes {
+		clicks.Go(func() { secrets[i] = secretOn(v.at(n).want(200, route, form)) })
+	}
+	clicks.Wait()
+
+	z.sleep(time.Minute)
+	want := secretOn(v.want(200, route, form))
+	for _, got := range secrets {
+		if got != want || got == "" {
+			z.t.Errorf("%s: got the secrets %q and %q, want one", route, got, want)
+		}
+	}
+	return want
+}
+
+// wantAudits checks the number of audit entries with an action and a text.
+func (z *zones) wantAudits(action, text string, want int) {
+	z.t.Helper()
+	filter := catalog.AuditFilter{Action: action, Text: text}
+	got, err := z.lead().n.replica.Catalog.SearchAudits(z.t.Context(), filter)
+	if err != nil || len(got) != want {
+		z.t.Errorf("audit entries of %q with %q: got %v, %v, want %d", action, text, got, err, want)
+	}
+}
+
+func (v visitor) wantToken(status int, secret string) {
+	v.t.Helper()
+	visitor{t: v.t, node: v.node, secret: secret}.want(status, "GET /v1/me", "")
+}
+
+func TestRepeatedFormMakesOneToken(t *testing.T) {
+	inZones(t, 1, nil, func(z *zones) {
+		z.sleep(30 * time.Second) // for the feature level
+		pasted := z.visitor("boss", true, z.nodes[0])
+		boss := pasted.signedIn()
+
+		add := withHidden(boss.want(200, "GET /admin/tokens", ""), "name=ci|read=example.com|lifetime=1d")
+		first := z.sendEverywhere(boss, "POST /admin/tokens/add", add)
+		boss.wantToken(200, first)
+		z.wantAudits(catalog.ActionTokenAdd, "ci reads", 1)
+
+		rotation := func() string {
+			return withHidden(boss.want(200, "POST /admin/tokens/rotate", "token=ci"), "token=ci|overlap=0|confirmed=1")
+		}
+		rotate := rotation()
+		second := z.sendEverywhere(boss, "POST /admin/tokens/rotate", rotate)
+		boss.wantToken(401, first)
+		boss.wantToken(200, second)
+		z.wantAudits(catalog.ActionTokenRotate, "", 1)
+
+		// A reload neither undoes a later change, nor acts in a later session.
+		third := secretOn(boss.want(200, "POST /admin/tokens/rotate", rotation()))
+		boss.at(z.nodes[1]).want(409, "POST /admin/tokens/rotate", rotate, "has since been rotated or revoked")
+		pasted.signedIn().want(409, "POST /admin/tokens/rotate", rotate, "from an earlier session")
+		boss.wantToken(401, second)
+		boss.wantToken(200, third)
+
+		personal := withHidden(boss.want(200, "GET /account", ""), "label=laptop|days=1")
+		laptop := z.sendEverywhere(boss, "POST /account", personal)
+		z.wantAudits(catalog.ActionTokenAdd, `"laptop" with the admin role`, 1)
+
+		visitor{t: z.t, node: z.nodes[1], secret: laptop}.want(200, "POST /v1/me/tokens/revoke", "{}")
+		boss.want(403, "POST /account", personal, "has since been revoked")
+		boss.wantToken(401, laptop)
+		z.awaitAll()
+	})
+}
+
+func TestRepeatedConfirmationChangesNothing(t *testing.T) {
+	inZones(t, 1, nil, func(z *zones) {
+		z.sleep(30 * time.Second) // for the feature level
+		boss := z.visitor("boss", true, z.nodes[0]).signedIn()
+		confirm := func(route, form string) (confirmation string) {
+			confirmation = withHidden(boss.want(200, route, form), form+"|confirmed=1")
+			boss.at(z.nodes[1]).want(200, route, confirmation)
+			boss.at(z.nodes[2]).want(409, route, confirmation, "Nothing was changed now")
+			return confirmation
+		}
+
+		// A token's ID depends only on its name, so a repeat would revoke its successor.
+		z.visitor("ci", false, z.nodes[0])
+		revoke := confirm("POST /admin/tokens/revoke", "token=ci")
+		successor := z.visitor("ci", false, z.nodes[0])
+		page := boss.want(409, "POST /admin/tokens/revoke", revoke, "token revoke: ci")
+		boss.wantToken(200, successor.secret)
+
+		boss.want(200, "POST /admin/tokens/revoke", withHidden(page, "token=ci|confirmed=1"), "You have revoked")
+		boss.wantToken(401, successor.secret)
+
+		const removal = "target=example.com/m@v1.0.0|reason=secret"
+		remove := confirm("POST /admin/removals/change", removal)
+		confirm("POST /admin/removals/change", removal+"|undo=1")
+		boss.want(409, "POST /admin/removals/change", remove)
+		z.wantAudits(catalog.ActionRemove, "", 1)
+		z.awaitAll()
+	})
+}
+
+func TestDraftOutlastsItsSession(t *testing.T) {
+	inZones(t, 1, nil, func(z *zones) {
+		z.sleep(30 * time.Second) // for the feature level
+		pasted := z.visitor("boss", true, z.nodes[0])
+		session := pasted.signedIn()
+		session.want(303, "POST /signout", "")
+		browser := session.with(append(session.header, "Accept", "text/html")...).at(z.nodes[1])
+		z.sleep(time.Second)
+
+		const draft = "rules: [{deny: example.com, reason: </textarea><i>old}]"
+		const form = "replaces=0|text=" + draft
+		browser.want(403, "POST /admin/policy/test", form, "Your session has ended", draft, `name="replaces" value="0"`)
+		pasted.signedIn().want(200, "POST /admin/policy/test", form, "Apply on all nodes")
+
+		fromElsewhere := browser.with("Accept", "text/html", "Sec-Fetch-Site", "cross-site")
+		if page := fromElsewhere.want(403, "POST /admin/policy/test", form); strings.Contains(page, draft) {
+			z.t.Error("the page offers to send a form from another site")
+		}
+		z.awaitAll()
+	})
+}
+
+func TestSignInEndsTheSessionThatItReplaces(t *testing.T) {
+	inZones(t, 1, nil, func(z *zones) {
+		z.sleep(30 * time.Second) // for the feature level
+		dev, other := z.visitor("dev", false, z.nodes[0]), z.visitor("other", false, z.nodes[0])
+		browser, elsewhere := dev.signedIn(), dev.signedIn()
+		token := secretOn(browser.want(200, "POST /account", "days=1"))
+
+		browser.at(z.nodes[1]).want(403, "POST /signin", "token=mmt_wrong")
+		browser.want(200, "GET /account", "")
+
+		browser.at(z.nodes[1]).want(303, "POST /signin", "token="+other.secret)
+		z.sleep(time.Second)
+		browser.want(401, "GET /account", "")
+		elsewhere.want(200, "GET /account", "")
+		dev.wantToken(200, token)
+		z.wantAudits(catalog.ActionTokenAdd, "personal", 0) // it has no admin role
+		z.awaitAll()
+	})
+}
+
+func TestAccountPageNamesAnUnappliedRevocation(t *testing.T) {
+	inZones(t, 1, nil, func(z *zones) {
+		z.sleep(30 * time.Second) // for the feature level
+		lead := z.lead().node
+		dev := z.visitor("dev", false, lead).signedIn()
+		own, err := lead.serving().n.replica.Catalog.TokenOf(z.t.Context(), secretOn(dev.want(200, "POST /account", "days=1")))
+		if err != nil {
+			z.t.Error(err)
+		}
+
+		z.cutOff(z.nodes[(lead.number+1)%3].zone)
+		dev.want(303, "POST /account", "revoke="+own.ID(), "/account?unconfirmed")
+		dev.want(200, "GET /account?unconfirmed", "", "is committed, but not all nodes have applied it")
+
+		z.net.heal()
+		z.sleep(time.Minute)
+		z.awaitAll()
+	})
+}
