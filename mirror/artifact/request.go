@@ -33,6 +33,7 @@ type Request struct {
 	Module     module.Version // the version is empty for OpList and OpLatest, a query for OpQuery
 	Kind       Kind           // the requested artifact, if Op is OpArtifact
 	CachedOnly bool           // answer from stored data, never fetch
+	OnlyHeld   bool           // with CachedOnly: a list or @latest has only versions whose zips are stored
 	Tagged     bool           // the caller only reads git tags: store none, and answer OpLatest with the highest
 	Async      bool           // the caller needs only the bytes, so a node may commit them later
 }
