@@ -36,6 +36,8 @@ type Repositories struct {
 
 	Dir       string // the subdirectory that contains the modules; see [git.Rule.In]
 	PlainHTTP bool   // allow http to a host that is not a loopback address
+
+	KeepPointers bool // new versions keep the pointers of their files in Git LFS
 }
 
 // OpenGit returns a source that fetches private modules from git repositories. The credential is
@@ -80,7 +82,9 @@ func OpenGit(r Repositories, clones *git.Clones, c Config) (*Private, error) {
 		p.git.ShareBackoff(fmt.Sprintf("%q", []string{origin(u), u.User.Username(), r.Login.User, p.file}))
 	}
 
-	p.open(&gitSource{git: p.git, name: rule.URL(), retryFor: c.RetryFor}, c, newNetwork(c, nil))
+	n := newNetwork(c, nil)
+	p.git.LFS = git.LFS{KeepPointers: r.KeepPointers, Transport: n.forLFS}
+	p.open(&gitSource{git: p.git, name: rule.URL(), retryFor: c.RetryFor}, c, n)
 	return p, nil
 }
 

@@ -14,8 +14,10 @@ import (
 
 const maxSearchedZip = 32 << 20 // the bytes that are read of a zip to explain a mismatch
 
+const lfsGuide = "docs/private-modules.md#git-lfs"
+
 // ExplainMismatch describes the differences between a stored version and the caller's go.sum files.
-// If the zip has a Git LFS pointer, it adds that cause and its remedy.
+// If the zip has traces of Git LFS, it adds that cause and its remedy.
 func ExplainMismatch(ctx context.Context, s Source, mv module.Version, differences []string) string {
 	text := strings.Join(differences, "; ")
 
@@ -26,15 +28,20 @@ func ExplainMismatch(ctx context.Context, s Source, mv module.Version, differenc
 		return text
 	}
 	if len(zip) == maxSearchedZip {
-		return text + "; if its repository uses Git LFS, see docs/migrate.md#git-lfs"
+		return text + "; if its repository uses Git LFS, see " + lfsGuide
 	}
 
 	use, err := lfs.Find(bytes.NewReader(zip), int64(len(zip)))
-	if err != nil || use.Pointer == "" {
+	switch {
+	case err != nil:
 		return text
+	case use.Pointer != "":
+		return fmt.Sprintf("%s; the mirror has a Git LFS pointer for %.100s, and a stored version never changes: "+
+			"tag a new version while the entry has no `lfs: pointers`, write it into go.mod and run go mod tidy; see %s",
+			text, use.Pointer, lfsGuide)
+	case use.Attributes != "":
+		return text + "; the mirror has the content of its Git LFS files, so a go.sum written without git-lfs " +
+			"does not match: delete the version's lines there and run go mod tidy; see " + lfsGuide
 	}
-	return fmt.Sprintf("%s; the mirror has a Git LFS pointer for %.100s, and a stored version never changes: "+
-		"commit such files without LFS, tag a new version, write it into go.mod and run go mod tidy; "+
-		"see docs/migrate.md#git-lfs",
-		text, use.Pointer)
+	return text
 }

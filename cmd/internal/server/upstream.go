@@ -154,6 +154,13 @@ func (n *Node) gitConfig() git.Config {
 		info, _ := n.later.replica.Load().Catalog.Inline(ctx, man.Info.Digest)
 		return info
 	}
+	c.RecordedSum = func(ctx context.Context, mv module.Version) (string, error) {
+		man, err := n.later.replica.Load().Catalog.Manifest(ctx, mv)
+		if artifact.IsAbsent(err) {
+			return "", nil
+		}
+		return man.ZipSum, err
+	}
 	c.Recorded = func(ctx context.Context, modulePath string) ([]string, error) {
 		return n.later.replica.Load().Catalog.Versions(ctx, modulePath)
 	}

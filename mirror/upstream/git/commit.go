@@ -231,7 +231,7 @@ func (v view) reaches(ctx context.Context, hash string) (bool, error) {
 	// Fast path: list the commit while excluding everything reachable from the refs. Empty output
 	// means that it is reachable.
 	var outside bytes.Buffer
-	err = v.repo.readWithInput(ctx, &outside, notTips.String(), quick...)
+	err = v.repo.readWith(ctx, &outside, call{stdin: notTips.String()}, quick...)
 	if err != nil || outside.Len() == 0 {
 		return err == nil, err
 	}
@@ -239,7 +239,7 @@ func (v view) reaches(ctx context.Context, hash string) (bool, error) {
 	// Git cuts that walk short based on commit dates, so it can be wrong if they are out of order.
 	// Confirm by walking the whole history.
 	all := &commitScanner{commits: map[string]bool{hash: false}}
-	err = v.repo.readWithInput(ctx, all, tips.String(), full...)
+	err = v.repo.readWith(ctx, all, call{stdin: tips.String()}, full...)
 	return all.commits[hash], err
 }
 

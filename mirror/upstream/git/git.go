@@ -17,6 +17,8 @@
 //     repository's URL. A git process is stopped when its request is done. Only a fetch
 //     continues, for at most an hour or until [Clones.Close].
 //   - git checks out no files and ignores submodules. Attributes act as in the go command's archives.
+//   - A new private version has the content of its files in Git LFS, and a recorded one keeps its form
+//     (lfsfiles.go).
 //   - A credential goes only to the scheme, host and port of the repository's URL. It appears in no
 //     process list and no file of this package.
 //   - git uses the HTTP proxy that package egress chooses for the repository's URL, or none.
@@ -115,6 +117,12 @@ type Config struct {
 
 	// Recorded, if set, returns the versions of a module that the cluster has recorded.
 	Recorded func(ctx context.Context, modulePath string) ([]string, error)
+
+	// RecordedSum, if set, returns the h1 in the record of a version's zip, or "" if there is no record.
+	RecordedSum func(ctx context.Context, mv module.Version) (string, error)
+
+	// FoundLFS, if set, is called while the zip of a private version with files in Git LFS is made.
+	FoundLFS func(LFSUse)
 
 	// Removals, if set, returns the versions that operators have removed.
 	Removals func(ctx context.Context) ([]artifact.Removal, error)
@@ -223,6 +231,12 @@ func (c Config) withDefaults() Config {
 	c.Log = cmp.Or(c.Log, slog.New(slog.DiscardHandler))
 	if c.CheckSpace == nil {
 		c.CheckSpace = func() error { return nil }
+	}
+	if c.RecordedSum == nil {
+		c.RecordedSum = func(context.Context, module.Version) (string, error) { return "", nil }
+	}
+	if c.FoundLFS == nil {
+		c.FoundLFS = func(LFSUse) {}
 	}
 	if c.Removals == nil {
 		c.Removals = func(context.Context) ([]artifact.Removal, error) { return nil, nil }
@@ -342,6 +356,7 @@ const (
 	refsLane     lane = "list tags"
 	commitLane   lane = "fetch commits"
 	historyLane  lane = "fetch histories"
+	lfsLane      lane = "fetch LFS files"
 	prefetchLane lane = "fetch ahead"
 )
 

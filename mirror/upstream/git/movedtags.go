@@ -208,8 +208,7 @@ func (m *mod) hashZip(ctx context.Context, rev *revision) (sum string, err error
 	if rev.dir, rev.file, err = m.locate(ctx, rev.commit, rev.info.Version); err != nil {
 		return "", err
 	}
-	const isNew = false
-	f, err := m.zip(ctx, rev, isNew)
+	f, err := m.zip(ctx, rev)
 	if err != nil {
 		return "", err
 	}

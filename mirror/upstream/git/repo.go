@@ -182,17 +182,17 @@ func (r *repo) read(ctx context.Context, args ...string) ([]byte, error) {
 // readTo runs a git command that reads the clone, and writes its output to w. Callers only ask for
 // objects that should be present, so if git fails, the error matches errDamaged.
 func (r *repo) readTo(ctx context.Context, w io.Writer, args ...string) error {
-	return r.readWithInput(ctx, w, "", args...)
+	return r.readWith(ctx, w, call{}, args...)
 }
 
-// readWithInput is like readTo, but also supplies standard input.
-func (r *repo) readWithInput(ctx context.Context, w io.Writer, stdin string, args ...string) error {
+// readWith is like readTo, but also supplies standard input or variables.
+func (r *repo) readWith(ctx context.Context, w io.Writer, c call, args ...string) error {
 	if err := r.lockClone(ctx, shared); err != nil {
 		return err
 	}
 	defer r.cloneLock.Release(shared)
 
-	err := r.runTo(ctx, w, call{stdin: stdin}, args...)
+	err := r.runTo(ctx, w, c, args...)
 	switch {
 	case !errors.As(err, new(*runError)):
 		return err

@@ -80,8 +80,12 @@ func (r *repo) runTo(ctx context.Context, w io.Writer, c call, args ...string) e
 
 // runGit runs git with the repository's settings, and removes private names from its messages.
 func (r *remote) runGit(ctx context.Context, w io.Writer, c call, args ...string) error {
-	command := subcommand(args)
-	cmd := exec.CommandContext(ctx, r.source.clones.program, args...)
+	return r.runProgram(ctx, w, c, subcommand(args), append([]string{r.source.clones.program}, args...))
+}
+
+// runProgram implements runGit, also for ssh. Errors call the program "git command".
+func (r *remote) runProgram(ctx context.Context, w io.Writer, c call, command string, argv []string) error {
+	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
 	cmd.Dir = r.source.clones.tmp()
 	cmd.Env = r.env(c)
 	if c.stdin != "" {

@@ -14,13 +14,15 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/credential"
 	"modmirror/mirror/base/lru"
-	"modmirror/mirror/upstream/git/lfs"
 )
 
 // Source serves modules from git, either for one private entry in the configuration or for all
 // public modules. Its errors match [fs.ErrNotExist], [artifact.ErrPolicy] (as a [*Refused]),
 // [artifact.ErrWithheld] or [artifact.ErrUnavailable].
 type Source struct {
+	// LFS must be set before the first request for a private module.
+	LFS LFS
+
 	clones *Clones
 	entry  string
 	// serial distinguishes this Source from earlier ones that were created for the same
@@ -248,23 +250,10 @@ func (s *Source) Zip(ctx context.Context, mv module.Version) (f *os.File, err er
 
 	isNew := s.isNew(ctx, mv)
 	err = s.withModuleAt(ctx, mv.Path, rev.requestedAt, s.forVersion(isNew), func(m *mod) error {
-		f, err = m.zip(ctx, rev, isNew)
+		f, err = m.zip(ctx, rev)
 		return err
 	})
 	return f, err
-}
-
-// warnOfLFS logs a warning if a zip has Git LFS pointers. The go command reports only a wrong hash.
-func (s *Source) warnOfLFS(mv module.Version, zip *os.File) {
-	stat, err := zip.Stat()
-	if err != nil {
-		return // the reader of the zip reports that
-	}
-
-	if use, _ := lfs.Find(zip, stat.Size()); use.Pointer != "" {
-		s.clones.config.Log.Warn("storing Git LFS pointers instead of their files, so go.sum files written with "+
-			"git-lfs do not match this version; see docs/migrate.md#git-lfs", "module", mv.Path, "version", mv.Version)
-	}
 }
 
 // Versions returns the module's tagged versions, one per line. If there are none, it returns an

@@ -29,7 +29,29 @@ import (
 const maxArchive = 4 << 30
 
 // zip builds the module zip for a version and returns it as an unlinked temporary file.
-func (m *mod) zip(ctx context.Context, rev *revision, isNew bool) (*os.File, error) {
+func (m *mod) zip(ctx context.Context, rev *revision) (f *os.File, err error) {
+	var plan lfsPlan
+	err = m.withFiles(ctx, rev, func(list files) (err error) {
+		if plan, err = m.planLFS(ctx, rev, list); err != nil {
+			return err
+		}
+		if len(plan.pointers) == 0 {
+			f, err = m.writeZip(ctx, rev, list)
+		}
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+
+	if len(plan.pointers) > 0 {
+		return m.zipWithLFS(ctx, rev, plan)
+	}
+	return f, nil
+}
+
+// withFiles passes the files that git has for a version to use, which must not contact the git host.
+func (m *mod) withFiles(ctx context.Context, rev *revision, use func(files) error) error {
 	c := rev.commit
 	dir := rev.dir
 
@@ -39,48 +61,43 @@ func (m *mod) zip(ctx context.Context, rev *revision, isNew bool) (*os.File, err
 		_, err = m.find(ctx, c.hash)
 	}
 	if err != nil {
-		return nil, artifact.NotAbsent(err)
+		return artifact.NotAbsent(err)
 	}
 
 	end, err := m.repo.beginWork(ctx, zipping)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	defer end()
 
 	if err := m.repo.clones.makeSpace(m.repo); err != nil {
-		return nil, err
+		return err
 	}
 	archive, err := m.repo.clones.createTemp()
 	if err != nil {
-		return nil, err
+		return err
 	}
 	defer archive.Close()
 	if err := m.archive(ctx, archive, c, dir); err != nil {
-		return nil, err
+		return err
 	}
 
 	directory := m.repo.clones.inputs.archives.meter(ctx)
 	defer directory.done()
 	files, err := filesIn(archive, dir, directory)
 	if errors.Is(err, errOutputLimit) {
-		return nil, m.limitError("the names of its files exceed the limit of %d MiB, about 100,000 files",
+		return m.limitError("the names of its files exceed the limit of %d MiB, about 100,000 files",
 			maxDirectory>>20)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%s: the archive of %s: %w: %w", m.repo.name, c.hash, err, artifact.ErrUnavailable)
+		return fmt.Errorf("%s: the archive of %s: %w: %w", m.repo.name, c.hash, err, artifact.ErrUnavailable)
 	}
 
 	files, err = m.inheritLicence(ctx, rev, files, archive)
 	if err != nil {
-		return nil, err
+		return err
 	}
-
-	f, err := m.writeZip(ctx, rev, files)
-	if err == nil && isNew { // the search loads the zip's directory, so it needs the slots too
-		m.repo.source.warnOfLFS(module.Version{Path: m.path, Version: rev.info.Version}, f)
-	}
-	return f, err
+	return use(files)
 }
 
 // inheritLicence adds the repository's top-level LICENSE, if any, to the files of a module in a
@@ -111,12 +128,11 @@ func (m *mod) inheritLicence(ctx context.Context, rev *revision, list files, arc
 	if err := m.repo.readTo(ctx, &limitedWriter{w: archive, left: b.size}, "cat-file", "blob", b.hash); err != nil {
 		return nil, err
 	}
-	return append(list, licence{io.NewSectionReader(archive, start, b.size)}), nil
+	return append(list, sectionFile{name: "LICENSE", content: io.NewSectionReader(archive, start, b.size)}), nil
 }
 
-// writeZip checks the files against the rules for module zips, and writes the zip to a temporary
-// file. The returned file is positioned at its start.
-func (m *mod) writeZip(ctx context.Context, rev *revision, files files) (*os.File, error) {
+// validNames checks the files against the rules for module zips, and returns those that the zip has.
+func (m *mod) validNames(rev *revision, files files) ([]string, error) {
 	version := rev.info.Version
 	if err := module.Check(m.path, version); err != nil {
 		return nil, notFound("%s@%s: create zip: %v", m.path, version, err)
@@ -128,12 +144,22 @@ func (m *mod) writeZip(ctx context.Context, rev *revision, files files) (*os.Fil
 	if err != nil { // some file name or size is not allowed in a module zip
 		return nil, m.noZipError(version, "%v", err)
 	}
+	return checked.Valid, nil
+}
+
+// writeZip writes the valid files to a zip in a temporary file, which it positions at its start.
+func (m *mod) writeZip(ctx context.Context, rev *revision, files files) (*os.File, error) {
+	version := rev.info.Version
+	names, err := m.validNames(rev, files)
+	if err != nil {
+		return nil, err
+	}
 
 	out, err := m.repo.clones.createTemp()
 	if err != nil {
 		return nil, err
 	}
-	err = files.write(ctx, out, m.path+"@"+version+"/", checked.Valid)
+	err = files.write(ctx, out, m.path+"@"+version+"/", names)
 	if err == nil {
 		_, err = out.Seek(0, io.SeekStart)
 	}
@@ -172,11 +198,7 @@ func (l files) write(ctx context.Context, w io.Writer, prefix string, names []st
 		return deflate, nil
 	})
 
-	byName := map[string]modzip.File{}
-	for _, f := range l {
-		byName[f.Path()] = f
-	}
-
+	byName := l.byName()
 	chunk := make([]byte, 64<<10)
 	for _, name := range names {
 		to, err := z.Create(prefix + name)
@@ -278,6 +300,14 @@ func (s *Clones) createTemp() (*os.File, error) {
 // files lists the files of a module version, with paths relative to the module's directory.
 type files []modzip.File
 
+func (l files) byName() map[string]modzip.File {
+	byName := map[string]modzip.File{}
+	for _, f := range l {
+		byName[f.Path()] = f
+	}
+	return byName
+}
+
 // check calls [modzip.CheckFiles] with the go.mod reduced to its go directive. CheckFiles needs
 // only that line, to decide how to treat vendor directories, and parsing the whole file could take
 // gigabytes of memory.
@@ -345,16 +375,20 @@ func (f archiveFile) Path() string                 { return f.name }
 func (f archiveFile) Lstat() (fs.FileInfo, error)  { return f.file.FileInfo(), nil }
 func (f archiveFile) Open() (io.ReadCloser, error) { return f.file.Open() }
 
-// licence is the repository's top-level LICENSE as a [modzip.File], for modules without their own.
-type licence struct{ text *io.SectionReader }
-
-func (l licence) Path() string { return "LICENSE" }
-
-func (l licence) Open() (io.ReadCloser, error) {
-	return io.NopCloser(io.NewSectionReader(l.text.Outer())), nil
+// sectionFile is a [modzip.File] that git archive does not provide: an inherited LICENSE, or the content
+// of a file in Git LFS.
+type sectionFile struct {
+	name    string
+	content *io.SectionReader
 }
 
-func (l licence) Lstat() (fs.FileInfo, error) {
-	header := &zip.FileHeader{Name: l.Path(), UncompressedSize64: uint64(l.text.Size())}
+func (f sectionFile) Path() string { return f.name }
+
+func (f sectionFile) Open() (io.ReadCloser, error) {
+	return io.NopCloser(io.NewSectionReader(f.content.Outer())), nil
+}
+
+func (f sectionFile) Lstat() (fs.FileInfo, error) {
+	header := &zip.FileHeader{Name: f.name, UncompressedSize64: uint64(f.content.Size())}
 	return header.FileInfo(), nil
 }

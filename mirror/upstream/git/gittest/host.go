@@ -38,6 +38,7 @@ type Host struct {
 	// Mux routes the HTTPS requests. Tests may register more handlers, for example for
 	// "vanity.example.test/".
 	Mux *http.ServeMux
+	LFS *LFS
 
 	Connections atomic.Int32 // counts the connections that the TLS and ssh servers have accepted
 
@@ -59,6 +60,7 @@ func New(t testing.TB) *Host {
 		Dir:    t.TempDir(),
 		CAFile: filepath.Join(t.TempDir(), "ca.pem"),
 		Mux:    http.NewServeMux(),
+		LFS:    newLFS(),
 		t:      t,
 		roots:  x509.NewCertPool(),
 	}
@@ -69,6 +71,8 @@ func New(t testing.TB) *Host {
 	}
 	h.Mux.Handle("/", h.handler(&cgi.Handler{Path: program, Args: []string{"http-backend"}, Stderr: io.Discard,
 		Env: append(h.env(), "GIT_PROJECT_ROOT="+h.Dir, "GIT_HTTP_EXPORT_ALL=1")}))
+
+	h.Mux.HandleFunc(LFSStorage+"/lfs/", h.LFS.serveSigned)
 
 	server := httptest.NewUnstartedServer(h.Mux)
 	server.TLS = &tls.Config{Certificates: []tls.Certificate{h.certificate()}}
@@ -120,6 +124,10 @@ func (h *Host) handler(backend http.Handler) http.HandlerFunc {
 			return
 		}
 
+		if strings.HasSuffix(r.URL.Path, ".git/info/lfs/objects/batch") {
+			h.LFS.serveBatch(w, r)
+			return
+		}
 		if r.URL.RawQuery != "go-get=1" {
 			backend.ServeHTTP(w, r)
 			return

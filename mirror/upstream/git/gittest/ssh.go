@@ -106,8 +106,7 @@ func (h *Host) serveSSH(ctx context.Context, conn net.Conn, config *ssh.ServerCo
 			}
 
 			var exit struct{ Status uint32 }
-			repo := strings.Trim(strings.TrimPrefix(run.Command, "git-upload-pack "), "'")
-			if h.uploadPack(ctx, channel, repo) != nil {
+			if h.runCommand(ctx, channel, run.Command) != nil {
 				exit.Status = 128
 			}
 			const wantReply = false
@@ -117,7 +116,12 @@ func (h *Host) serveSSH(ctx context.Context, conn net.Conn, config *ssh.ServerCo
 	}
 }
 
-func (h *Host) uploadPack(ctx context.Context, channel ssh.Channel, repo string) error {
+func (h *Host) runCommand(ctx context.Context, channel ssh.Channel, command string) error {
+	if args, ok := strings.CutPrefix(command, "git-lfs-authenticate "); ok {
+		return authenticateLFS(channel, args)
+	}
+
+	repo := strings.Trim(strings.TrimPrefix(command, "git-upload-pack "), "'")
 	cmd := exec.CommandContext(ctx, "git", "upload-pack", filepath.Join(h.Dir, repo))
 	cmd.Env = h.env()
 	cmd.Stdout, cmd.Stderr = channel, channel.Stderr()

@@ -1,63 +1,66 @@
-// Package lfs finds traces of Git LFS in a module zip, to explain why its hash differs from go.sum.
+// Package lfs reads the pointers of Git LFS, and downloads their objects. A pointer stands in git for
+// the content of a file:
+//
+//	version https://git-lfs.github.com/spec/v1
+//	oid sha256:4d7a214614ab2935c943f9e0ff69d22eadbb8f32b1258daaa5e2ca24d17e2393
+//	size 12345
+//
+// A client posts a list of objects to the repository's LFS server, gets a link for each, and
+// downloads those. The specification is docs/spec.md and docs/api in github.com/git-lfs/git-lfs.
+//
+// The git-lfs program is not used, because it lets a repository's .lfsconfig choose the server.
+//
+// Promises:
+//   - A download succeeds only if each object has the size and SHA-256 of its pointer.
+//   - The git credential goes only to the repository's origin, and a link's headers only to its own.
+//   - No error contains the path, query or headers of a link, which may work like a password.
 package lfs
 
 import (
-	"archive/zip"
-	"io"
-	"path"
+	"bytes"
 	"regexp"
-	"strings"
+	"strconv"
 )
 
-var (
-	lfsPointer   = regexp.MustCompile(`^version https://git-lfs\.github\.com/spec/v1\r?\n(ext-.*\n)*oid sha256:`)
-	lfsAttribute = regexp.MustCompile(`(?m)^[^#\n]*\sfilter=lfs\b`)
+// The size of a pointer is within these limits, in bytes.
+const (
+	minPointer = 100
+	maxPointer = 1024
 )
 
-// Use describes the traces of Git LFS in a module zip. Where git-lfs is installed, the go command
-// zips the content of such files. The mirror zips their pointers, and so gets another hash.
-type Use struct {
-	Pointer    string // the first file that is a pointer, if any
-	Attributes string // a .gitattributes file that turns LFS on, if there is no pointer before it
+// Object identifies the content of a file.
+type Object struct {
+	OID  string `json:"oid"` // the SHA-256, in hexadecimal
+	Size int64  `json:"size"`
 }
 
-// Find searches a module zip for traces of Git LFS.
-func Find(r io.ReaderAt, size int64) (use Use, err error) {
-	const minPointer, maxPointer, maxAttributes = 120, 1024, 1 << 20 // bytes
-
-	z, err := zip.NewReader(r, size)
-	if err != nil {
-		return use, err
-	}
-
-	for _, f := range z.File {
-		_, name, _ := strings.Cut(f.Name, "@")
-		_, name, _ = strings.Cut(name, "/")
-		isAttributes := path.Base(name) == ".gitattributes"
-		mayBePointer := minPointer <= f.UncompressedSize64 && f.UncompressedSize64 <= maxPointer
-		if !isAttributes && !mayBePointer {
-			continue
-		}
-
-		text, err := readStart(f, maxAttributes)
-		switch {
-		case err != nil:
-			return use, err
-		case isAttributes && lfsAttribute.Match(text):
-			use.Attributes = name
-		case lfsPointer.Match(text):
-			use.Pointer = name
-			return use, nil
-		}
-	}
-	return use, nil
+// Pointer is a parsed pointer file.
+type Pointer struct {
+	Object
+	// HasExtension is true if a program on the author's machine has transformed the content.
+	HasExtension bool
 }
 
-func readStart(f *zip.File, limit int64) ([]byte, error) {
-	r, err := f.Open()
-	if err != nil {
-		return nil, err
+// pointerText is as lenient as git-lfs, which accepts CRLF, blank lines, and two older versions.
+var pointerText = regexp.MustCompile(
+	`^version (?:https://(?:git-lfs|hawser)\.github\.com/spec/v1|http://git-media\.io/v/2)(?:\r?\n)+` +
+		`(ext-\d-\w.*(?:\r?\n)+)*` +
+		`oid sha256:([0-9a-f]{64})(?:\r?\n)+` +
+		`size (\+?\d+)$`)
+
+// MayBePointer reports whether a file of this size can be a pointer.
+func MayBePointer(size uint64) bool { return minPointer <= size && size <= maxPointer }
+
+// Parse parses the text of a file. It returns false if that is no pointer.
+func Parse(text []byte) (Pointer, bool) {
+	match := pointerText.FindSubmatch(bytes.TrimSpace(text))
+	if match == nil {
+		return Pointer{}, false
 	}
-	defer r.Close()
-	return io.ReadAll(io.LimitReader(r, limit))
+
+	size, err := strconv.ParseInt(string(match[3]), 10, 64)
+	if err != nil {
+		return Pointer{}, false
+	}
+	return Pointer{Object: Object{OID: string(match[2]), Size: size}, HasExtension: match[1] != nil}, true
 }

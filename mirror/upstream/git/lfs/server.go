@@ -1,0 +1,257 @@
+package lfs
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"net/url"
+	"strings"
+	"time"
+
+	"modmirror/mirror/base/retry"
+	"modmirror/mirror/base/stall"
+)
+
+const (
+	mediaType = "application/vnd.git-lfs+json"
+
+	maxBatch      = 100     // objects in one request, as with git-lfs
+	maxBatchBytes = 2 << 20 // the size limit of its response
+	maxErrorBytes = 4 << 10
+	maxRedirects  = 5
+	maxSilence    = 30 * time.Second
+)
+
+// ErrInternalAddress is the error with which [Server.Transport] refuses an address.
+var ErrInternalAddress = errors.New("its address is more internal than that of the git host")
+
+// Link is a URL, with the headers to send there. The batch API and git-lfs-authenticate return it.
+type Link struct {
+	Href   string            `json:"href"`
+	Header map[string]string `json:"header"`
+
+	isSigned bool // the server has said that the link needs no credential
+}
+
+// Server is the LFS server of a repository.
+type Server struct {
+	Link
+	// Repository is the repository's URL. Unless its scheme is http, all links must use https.
+	Repository *url.URL
+	// Authorization is the git credential, as the value of that header. It may be empty.
+	Authorization string
+	// Transport must refuse the addresses to which the git host may not lead the mirror.
+	Transport http.RoundTripper
+	// Conceal removes secrets and private names from a message of the server.
+	Conceal func(message string) string
+}
+
+// statusError is a refusal or failure that a server has reported.
+type statusError struct {
+	host    string
+	status  int
+	message string // may be empty
+}
+
+func (e *statusError) Error() string {
+	text := strings.TrimSpace(fmt.Sprintf("%s responds with %d %s", e.host, e.status, http.StatusText(e.status)))
+	if e.message == "" {
+		return text
+	}
+	return text + ": " + e.message
+}
+
+// mayHaveExpired reports whether err has a status with which servers reject an expired link.
+func mayHaveExpired(err error) bool {
+	e, ok := errors.AsType[*statusError](err)
+	if !ok {
+		return false
+	}
+	return e.status == http.StatusBadRequest || e.status == http.StatusUnauthorized || e.status == http.StatusForbidden
+}
+
+// batchRequest and batchResponse are the messages of the batch API.
+type batchRequest struct {
+	Operation string   `json:"operation"`
+	Transfers []string `json:"transfers"`
+	Objects   []Object `json:"objects"`
+}
+
+type batchResponse struct {
+	Objects []struct {
+		OID           string
+		Authenticated bool
+		Actions       struct{ Download Link }
+		Error         *struct {
+			Code    int
+			Message string
+		}
+	}
+}
+
+// links returns the link of each object, by its OID.
+func (s *Server) links(ctx context.Context, objects []Object) (map[string]Link, error) {
+	body, err := json.Marshal(batchRequest{Operation: "download", Transfers: []string{"basic"}, Objects: objects})
+	if err != nil {
+		return nil, err
+	}
+
+	batch := Link{Href: strings.TrimSuffix(s.Href, "/") + "/objects/batch", Header: s.Header}
+	header := http.Header{"Accept": {mediaType}, "Content-Type": {mediaType}}
+	resp, err := s.follow(ctx, http.MethodPost, batch, header, body)
+	if err != nil {
+		return nil, err
+	}
+	defer resp.Body.Close()
+
+	host := resp.Request.URL.Host
+	text, err := io.ReadAll(io.LimitReader(resp.Body, maxBatchBytes))
+	if err != nil {
+		return nil, transportError(host, err)
+	}
+	var response batchResponse
+	if err := json.Unmarshal(text, &response); err != nil {
+		return nil, fmt.Errorf("%s does not respond as an LFS server", host)
+	}
+
+	links := map[string]Link{}
+	for _, o := range response.Objects {
+		if o.Error != nil {
+			err := &statusError{host: host, status: o.Error.Code, message: s.Conceal(o.Error.Message)}
+			return nil, objectError(o.OID, retry.MarkStatus(err, err.status, nil))
+		}
+
+		link := o.Actions.Download
+		link.isSigned = o.Authenticated
+		links[o.OID] = link
+	}
+	return links, nil
+}
+
+// objectError adds an object's name to err, in the length that "git lfs ls-files" prints.
+func objectError(oid string, err error) error { return fmt.Errorf("object %.10q: %w", oid, err) }
+
+// transportError returns the error for a request that got no complete response.
+func transportError(host string, err error) error {
+	err = fmt.Errorf("%s: %w", host, err)
+	if errors.Is(err, ErrInternalAddress) {
+		return err
+	}
+	return retry.MarkTransport(err)
+}
+
+// follow sends a request, and follows redirects. It returns a response with the status 200 or 206.
+// Once a redirect has left the link's origin, only the common headers are sent.
+func (s *Server) follow(ctx context.Context, method string, link Link, common http.Header,
+	body []byte) (*http.Response, error) {
+	target, err := s.parseTarget(new(url.URL), link.Href)
+	if err != nil {
+		return nil, err
+	}
+
+	header := http.Header{}
+	if s.Authorization != "" && !link.isSigned && isSameOrigin(target, s.Repository) {
+		header.Set("Authorization", s.Authorization)
+	}
+	for name, value := range link.Header {
+		header.Set(name, value)
+	}
+
+	for range maxRedirects + 1 {
+		maps.Copy(header, common)
+		resp, err := s.send(ctx, method, target, header, body)
+		if err != nil {
+			return nil, transportError(target.Host, err)
+		}
+		if resp.StatusCode == http.StatusOK || resp.StatusCode == http.StatusPartialContent {
+			return resp, nil
+		}
+
+		location := resp.Header.Get("Location")
+		if resp.StatusCode/100 != 3 || location == "" {
+			return nil, s.failure(resp)
+		}
+		resp.Body.Close()
+
+		next, err := s.parseTarget(target, location)
+		if err != nil {
+			return nil, err
+		}
+		if !isSameOrigin(next, target) {
+			header = http.Header{}
+		}
+		target = next
+	}
+	return nil, fmt.Errorf("%s: more than %d redirects", target.Host, maxRedirects)
+}
+
+// parseTarget resolves a link or a Location header, and checks its scheme.
+func (s *Server) parseTarget(base *url.URL, href string) (*url.URL, error) {
+	u, err := base.Parse(href)
+	switch {
+	case err != nil, u.Hostname() == "":
+		return nil, errors.New("the server names no valid URL")
+	case u.Scheme == "https", u.Scheme == "http" && s.Repository.Scheme == "http":
+		u.User = nil // only the operator supplies credentials
+		return u, nil
+	}
+	return nil, fmt.Errorf("the server names %s://%s, which is not https", u.Scheme, u.Host)
+}
+
+func isSameOrigin(a, b *url.URL) bool {
+	host := func(u *url.URL) string {
+		if u.Scheme == "https" {
+			return strings.TrimSuffix(u.Host, ":443")
+		}
+		return strings.TrimSuffix(u.Host, ":80")
+	}
+	return a.Scheme == b.Scheme && strings.EqualFold(host(a), host(b))
+}
+
+// send sends one request. The wait for the response, and the reads of its body, end after a stall.
+func (s *Server) send(ctx context.Context, method string, target *url.URL, header http.Header,
+	body []byte) (*http.Response, error) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	req, err := http.NewRequestWithContext(ctx, method, target.String(), bytes.NewReader(body))
+	if err != nil {
+		cancel(nil)
+		return nil, errors.New("the URL is invalid") // err quotes it
+	}
+	req.Header = header.Clone()
+	req.Header.Set("User-Agent", "git-lfs/modmirror") // some servers send web pages to other clients
+
+	watchdog := stall.NewWatchdog(maxSilence, cancel)
+	watchdog.Resume()
+	resp, err := s.Transport.RoundTrip(req)
+	watchdog.Stop()
+	if err != nil {
+		if ctx.Err() != nil {
+			err = context.Cause(ctx)
+		}
+		cancel(nil)
+		return nil, err
+	}
+
+	resp.Request, resp.Body = req, stall.WatchBody(ctx, cancel, resp.Body, maxSilence)
+	return resp, nil
+}
+
+// failure closes an unsuccessful response, and returns its error.
+func (s *Server) failure(resp *http.Response) error {
+	defer resp.Body.Close()
+
+	// Object storage responds with XML, which may quote the signature. So only JSON gives a message.
+	var reason struct{ Message string }
+	_ = json.NewDecoder(io.LimitReader(resp.Body, maxErrorBytes)).Decode(&reason)
+	if reason.Message == http.StatusText(resp.StatusCode) {
+		reason.Message = ""
+	}
+
+	err := &statusError{host: resp.Request.URL.Host, status: retry.StatusOf(resp), message: s.Conceal(reason.Message)}
+	return retry.MarkStatus(err, err.status, resp.Header)
+}
