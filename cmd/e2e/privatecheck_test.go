@@ -28,14 +28,14 @@ func TestPrivateCheckReportsMovedTag(t *testing.T) {
 	g.WantContains(check(), "v1.0.0 was moved from", "require that one")
 }
 
-func TestPrivateCheckWarnsIfLatestVersionHasNoValidZip(t *testing.T) {
+func TestPrivateCheckFailsIfLatestVersionHasNoValidZip(t *testing.T) {
 	t.Parallel()
 	g, h := newAirGap(t), gittest.New(t)
 	files := map[string]string{"go.mod": "module " + gitLib + "\n", "a.txt": "a", "A.txt": "A"}
 	h.Create("team/lib.git", gittest.Commit{Files: files, Tags: []string{"v1.0.0"}})
 
-	report := g.wantExit(0, "private", "check", gitLib, gitLibConfig(g.Company, h))
-	g.WantContains(report, "A.txt", "has no valid zip of v1.0.0")
+	report := g.wantExit(1, "private", "check", gitLib, gitLibConfig(g.Company, h))
+	g.WantContains(report, "A.txt", "clients cannot get "+gitLib+"@v1.0.0")
 }
 
 func TestPrivateCheckFailsIfNodeDoesNotListStoredVersions(t *testing.T) {

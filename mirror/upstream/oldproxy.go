@@ -58,6 +58,19 @@ func (p *Private) OldVersions(ctx context.Context, path string) ([]byte, error) 
 	return list, oldProxyError(err)
 }
 
+// CheckOldRedirect requests a version that does not exist from the old proxy. It returns an error only
+// if the response is a redirect that the mirror does not follow. There must be an old proxy.
+func (p *Private) CheckOldRedirect(ctx context.Context, path string) error {
+	_, pathMajor, _ := module.SplitPathVersion(path)
+	unknown := module.Version{Path: path, Version: module.ZeroPseudoVersion(module.PathMajorPrefix(pathMajor))}
+
+	err := p.old.Fetch(ctx, unknown, artifact.Zip, nil, func(io.Reader, int64, string) error { return nil })
+	if e, ok := errors.AsType[*Error](err); ok && isRedirect(e.Status) {
+		return err
+	}
+	return nil
+}
+
 // Fetch is like [List.Fetch], but chooses between the old proxy and git. All fetches that share an
 // [artifact.WithPin] context use the same source.
 func (p *Private) Fetch(ctx context.Context, m module.Version, k artifact.Kind, resume *artifact.Resume,

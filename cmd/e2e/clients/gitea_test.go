@@ -194,6 +194,7 @@ func TestGiteaOverHTTPS(t *testing.T) {
 		s.followGuide(recipeIn(t, privateGuide, "token-file:"))
 
 		s.Subtest("a webhook", s.testWebhook)
+		s.Subtest("Git LFS", s.testLFS)
 		s.Subtest("a restart", s.testRestart)
 		s.Subtest("an outage", s.testOutage)
 
@@ -205,13 +206,8 @@ func TestGiteaOverHTTPS(t *testing.T) {
 		s.loseAccess("an expired password", "password",
 			s.setAccount("must_change_password", true), s.setAccount("must_change_password", false))
 
-		s.Subtest("Git LFS", func(*testing.T) {
-			s.author.mustRun("git lfs install; git lfs track '*.bin'; echo weights >model.bin")
-			s.release(payroll)
-			s.waitTip()
-			s.WantContains(s.mirror.Output(), "Git LFS pointers")
-		})
 		s.Subtest("a transfer", func(*testing.T) {
+			s.waitTip()
 			s.transfer()
 			s.wantTipRefused()
 		})
@@ -237,6 +233,7 @@ func TestGiteaOverSSH(t *testing.T) {
 		s.followGuide(entry)
 
 		s.Subtest("a webhook", s.testWebhook)
+		s.Subtest("Git LFS", s.testLFS)
 		s.Subtest("a restart", s.testRestart)
 		s.Subtest("an outage", s.testOutage)
 

@@ -13,6 +13,7 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+	"golang.org/x/mod/modfile"
 	"golang.org/x/mod/module"
 
 	"modmirror/cmd/internal/client"
@@ -25,7 +26,7 @@ import (
 	"modmirror/mirror/base/units"
 	"modmirror/mirror/store/gate"
 	"modmirror/mirror/upstream"
-	"modmirror/mirror/upstream/git/lfs"
+	"modmirror/mirror/upstream/git"
 )
 
 func privateCommand(build config.Build) *cobra.Command {
@@ -45,10 +46,10 @@ func privateCheckCommand(build config.Build) *cobra.Command {
 		Short: "Show the source of a private module and test access to it",
 		Long: `Check queries the source of a private module, with the settings of the node on this
 machine, or with those of --config. It prints the entry, the credential, the
-repository or module proxy, and the versions. It warns if the latest version uses Git LFS.
-It says whether the old-proxy has the module. On a running node, it reports tags that
-were moved after their versions were stored. If a step fails, it says what to do,
-and exits with 1. A warning or a moved tag is no failure.
+repository or module proxy, and the versions. From git, it makes the zip of the latest
+version, with its Git LFS files. It says whether the old-proxy has the module. On a
+running node, it reports tags that were moved after their versions were stored. If a step
+fails, it says what to do, and exits with 1. A warning or a moved tag is no failure.
 
 It stores nothing and needs no running mirror. Run it as root or as the mirror's
 user. As root, it fails if the node's user cannot read a credential file.
@@ -104,6 +105,7 @@ An edge has no private entries, so run the command at its primary mirror.
 		}
 		return errors.Join(err, out.result(steps, ""))
 	}
+	cmd.Flags().Bool("offline", false, "the node serves stored modules only")
 	cmd.Flags().Var(&entries, "private",
 		"the `patterns` of private modules, in place of the entries of the configuration file")
 	return cmd
@@ -137,6 +139,10 @@ func checkPrivate(ctx context.Context, build config.Build, flags *pflag.FlagSet,
 	}
 
 	row("entry", "%s", entry.Match)
+	if offline, _ := flags.GetBool("offline"); offline {
+		return fmt.Errorf("a node with --offline reads no source, so clients get only the stored versions of %s. "+
+			"Bring new ones in a bundle, or give the entry to a second mirror whose upstream is this one", path)
+	}
 	if fileErrs := nodeAccount(flags).Unreadable(ctx, entries.Only(entry.Match).Files()...); len(fileErrs) > 0 {
 		return fileErrs[0]
 	}
@@ -150,6 +156,7 @@ func checkPrivate(ctx context.Context, build config.Build, flags *pflag.FlagSet,
 	c := upstream.Config{UserAgent: build.UserAgent(), Git: config.Git(dir)}
 	var tags *tagCheck
 	if entries.Modules().IsFromGit(path) {
+		c.Git.FoundLFS = func(use git.LFSUse) { reportLFS(use, row) }
 		tags = newTagCheck(ctx, findLocalNode(flags, io.Discard), path, &c.Git)
 	}
 
@@ -171,7 +178,7 @@ func checkPrivateSource(ctx context.Context, entry *private.Entry, source *upstr
 	if old := source.OldProxy(); old != "" {
 		row("old-proxy", "%s, which is tried first", old)
 		if err := checkOldProxy(ctx, source, path, row); err != nil {
-			return explainSource(path, err)
+			return err
 		}
 	}
 
@@ -196,19 +203,19 @@ func checkPrivateSource(ctx context.Context, entry *private.Entry, source *upstr
 	if tags != nil {
 		tagsErr = tags.report(ctx, source, path, row)
 	}
-	result := "clients can get the module"
-	latest, latestErr := checkLatest(ctx, source, path, len(versions) > 0, row)
-	if tags != nil && latest != "" {
-		// This is no failure: the mirror may have stored the version before its tag was moved.
-		if err := checkZip(ctx, source, module.Version{Path: path, Version: latest}, row); errors.Is(err, artifact.ErrNoZip) {
-			result = fmt.Sprintf("the source works, but has no valid zip of %s. Fix its files, and tag a new version", latest)
-		}
-	}
-	if err := cmp.Or(latestErr, tagsErr); err != nil {
+	latest, err := checkLatest(ctx, source, path, len(versions) > 0, row)
+	if err := cmp.Or(err, tagsErr); err != nil {
 		return err
 	}
 
-	row("result", "%s", result)
+	if tags != nil && latest != "" {
+		mv := module.Version{Path: path, Version: latest}
+		if err := source.Fetch(ctx, mv, artifact.Zip, nil, func(io.Reader, int64, string) error { return nil }); err != nil {
+			return fmt.Errorf("clients cannot get %s, unless it is stored: %w", mv, err)
+		}
+	}
+
+	row("result", "clients can get the module")
 	return nil
 }
 
@@ -243,15 +250,25 @@ func checkLatest(ctx context.Context, source *upstream.Private, path string, has
 	if err := gate.CheckNewMod(goMod); err != nil {
 		return "", fmt.Errorf("the mirror refuses to store %s: %w", mv, err)
 	}
+	if declared := modfile.ModulePath(goMod); declared != path {
+		return "", fmt.Errorf("go get fails for %s, because its go.mod declares the module %.200q\n"+
+			"If the source has another module's code, correct the entry before a client requests it: "+
+			"a version is stored permanently. If it is a fork, clients can use it in a replace directive", mv, declared)
+	}
 	return latest.Version, nil
 }
 
 // checkOldProxy prints whether the old proxy has the module. With a wrong URL, it responds with 404
 // to every request, which no other step notices.
 func checkOldProxy(ctx context.Context, source *upstream.Private, path string, row rowFunc) error {
+	if err := source.CheckOldRedirect(ctx, path); err != nil {
+		return fmt.Errorf("%w\nThe old proxy redirects for versions that it lacks, so clients cannot get new ones. "+
+			"In Athens, set the download mode sync for the private patterns", err)
+	}
+
 	list, err := source.OldVersions(ctx, path)
 	if err != nil {
-		return err
+		return explainSource(path, err)
 	}
 
 	if text := strings.TrimSpace(string(list)); text != "" {
@@ -263,32 +280,12 @@ func checkOldProxy(ctx context.Context, source *upstream.Private, path string, r
 	return nil
 }
 
-// checkZip warns if the zip of mv cannot be read, and returns why. It also warns of Git LFS.
-func checkZip(ctx context.Context, source *upstream.Private, mv module.Version, row rowFunc) error {
-	var use lfs.Use
-	err := source.Fetch(ctx, mv, artifact.Zip, nil, func(body io.Reader, _ int64, _ string) error {
-		f, err := os.CreateTemp("", "modmirror-check-")
-		if err != nil {
-			return err
-		}
-		defer os.Remove(f.Name())
-		defer f.Close()
-
-		size, err := io.Copy(f, body)
-		if err == nil {
-			use, err = lfs.Find(f, size)
-		}
-		return err
-	})
-
-	if err != nil {
-		row("warning", "the zip of %s cannot be checked: %v", mv.Version, err)
-	} else if file := cmp.Or(use.Pointer, use.Attributes); file != "" {
-		row("warning", "%s uses Git LFS (%s). From git, the mirror stores pointers permanently, and go.sum files "+
-			"written with git-lfs or Athens do not match those. Import the existing versions before any client "+
-			"requests them; see docs/migrate.md#git-lfs", mv.Version, file)
-	}
-	return err
+// reportLFS prints how a team can tell which form of the Git LFS files its go.sum files expect.
+func reportLFS(use git.LFSUse, row rowFunc) {
+	row("lfs", "%s has %s in Git LFS. With pointers in place of the content, its hash is %s. "+
+		"If your go.sum files have that hash, the entry needs `lfs: pointers` before a client requests the module. "+
+		"Otherwise leave that key out; see docs/private-modules.md#git-lfs",
+		use.Version, units.Count(use.Files, "file"), use.PointerSum)
 }
 
 // explainSource adds troubleshooting advice to an error from fetching a private module.

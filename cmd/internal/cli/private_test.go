@@ -25,6 +25,7 @@ func writePlans(t *testing.T, dir string) {
 	for name, text := range map[string]string{
 		"go.mod": "module corp.example.com/team/plans\n\ngo 1.21\n", "plans.go": "package plans\n", "LICENSE": "ours\n",
 		"sub/go.mod": "module corp.example.com/team/plans/sub\n\ngo 1.21\n", "sub/sub.go": "package sub\n",
+		"ip/go.mod":   "module 127.0.0.2/team/plans.git/ip\n",
 		"typo/go.mod": "module corp.example.com/team/plans/typo\n\nrequire (\n<<<<<<< HEAD\n)\n",
 	} {
 		name = filepath.Join(repo, name)
@@ -71,7 +72,8 @@ func TestPrivateCheck(t *testing.T) {
 		"corp.example.com/team/plans/none": {"entry       corp.example.com/*/*\n", "There is no module corp.example.com/team/plans/none"},
 		"corp.example.com/team/other":      {"credential  none\n", "There is no module"},
 		"corp.example.com/team/plans/typo": {"latest      v0.0.0-", "go.mod:4: "},
-		"127.0.0.2/team/plans.git":         {"clients can get the module", ""},
+		"127.0.0.2/team/plans.git/ip":      {"clients can get the module", ""},
+		"127.0.0.2/team/plans.git":         {"latest      v1.0.0", `declares the module "corp.example.com/team/plans"`},
 		"127.0.0.3/team/plans":             {"", "name the source in `git`"},
 		"127.0.0.4/team/plans":             {"", "name the source in `git`"},
 		"corp.example.com/oss/m":           {"the module is public", ""},

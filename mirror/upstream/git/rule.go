@@ -38,8 +38,8 @@ func ParseRule(match, template string) (Rule, error) {
 	if template == "" {
 		if strings.ContainsAny(elems[0], "*?[") {
 			return Rule{}, fmt.Errorf("the git host of %s is not known: "+
-				"add `git:` with the repository URL, or `upstream:` with that of a module proxy; "+
-				"to have the modules refused, write the pattern alone", elems[0])
+				"write one entry for each git host, or add `upstream:` with the URL of a module proxy; "+
+				"to have all other modules refused, write the pattern alone", elems[0])
 		}
 		return Rule{match: match, host: elems[0]}, nil
 	}
@@ -153,6 +153,12 @@ func (r Rule) places(modulePath string) ([]Place, error) {
 	// The host never sees the elements before {name}, so it cannot reject a ".git" in them.
 	if r.hasName() && !strings.EqualFold(strings.Join(elems[:minDepth-1], "/"), path.Dir(r.match)) {
 		return nil, notFound("%s leads to no repository; begin the path with %s", modulePath, path.Dir(r.match))
+	}
+
+	// Azure DevOps has two paths for a repository, and {name} would take the "_git" of one for its name.
+	if r.hasName() && elems[minDepth-1] == "_git" && strings.Contains(r.template, "/_git/") {
+		return nil, notFound("%s leads to no repository; the operator must copy the private entry, "+
+			"and write `match: %s/_git/*` in the copy", modulePath, path.Dir(r.match))
 	}
 
 	hostOnly := r.elems == 1
