@@ -86,6 +86,8 @@ func (v visitor) want(status int, route, form string, texts ...string) string {
 
 func (v visitor) with(header ...string) visitor { v.header = header; return v }
 
+func (v visitor) at(n *simNode) visitor { v.node = n; return v }
+
 // signedIn returns v with a session cookie in place of its token.
 func (v visitor) signedIn() visitor {
 	r := httptest.NewRequest("POST", "https://mirror.example.com/signin", strings.NewReader("token="+v.secret))

@@ -14,8 +14,6 @@ import (
 	"modmirror/replicate/tokens"
 )
 
-func (v visitor) at(n *simNode) visitor { v.node = n; return v }
-
 // browserOf signs a person in, and returns a visitor with the session, and one with a personal token.
 func (z *zones) browserOf(id tokens.Identity, at *simNode) (browser, laptop visitor) {
 	session, token := signedIn(z, at, id)
