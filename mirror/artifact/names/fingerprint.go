@@ -19,6 +19,9 @@ type Fingerprint struct {
 	// A site that ignores this field matches more paths, and never fewer.
 	Inner HashedText `json:"inner,omitzero"`
 
+	// Parents has the Hash of each proper prefix of Shape, the shortest first.
+	Parents []string `json:"parents,omitempty"`
+
 	// Overrides lists known patterns that seem to be exceptions to this one, because it matches
 	// their text, but are not. For example, host/[ab]* overrides host/*.
 	Overrides []string `json:"overrides,omitempty"`
@@ -35,7 +38,7 @@ var wildcards = regexp.MustCompile(charClass.String() + `|\\.|[*?]`)
 
 // Fingerprint returns the fingerprint of p.
 func (p Pattern) Fingerprint() Fingerprint {
-	var shape []string
+	var shape, hashes []string
 	var literal, inner string
 	for _, elem := range p.elems {
 		if elem == anyGit {
@@ -55,9 +58,11 @@ func (p Pattern) Fingerprint() Fingerprint {
 
 		shape = append(shape, strings.Repeat("?", len(before))+star+strings.Repeat("?", len(after)))
 		literal += before + after
+		hashes = append(hashes, shortHash(literal))
 	}
 
-	f := Fingerprint{Shape: strings.Join(shape, "/"), Hash: shortHash(literal)}
+	last := len(hashes) - 1
+	f := Fingerprint{Shape: strings.Join(shape, "/"), Hash: hashes[last], Parents: hashes[:last]}
 	if inner != "" {
 		f.Inner = HashedText{Length: len(inner), Hash: shortHash(inner)}
 	}
@@ -67,8 +72,25 @@ func (p Pattern) Fingerprint() Fingerprint {
 // Match reports whether the pattern of f may match a module path.
 func (f Fingerprint) Match(modulePath string) bool {
 	path := Canonical(modulePath)
+	return hasShape(path, strings.Split(f.Shape, "/"), f.Hash) && f.Inner.isIn(path)
+}
+
+// IsBelow reports whether a module path may be a parent of the paths that f matches. See
+// [Pattern.IsBelow].
+func (f Fingerprint) IsBelow(modulePath string) bool {
+	shapes := strings.Split(f.Shape, "/")
+	n := strings.Count(modulePath, "/") + 1
+	if n > len(f.Parents) || n > len(shapes) {
+		return false
+	}
+	return hasShape(Canonical(modulePath), shapes[:n], f.Parents[n-1])
+}
+
+// hasShape reports whether a path begins with elements of these shapes, whose literal characters
+// have the given hash.
+func hasShape(path string, shapes []string, hash string) bool {
 	rest, literal := path, ""
-	for shape := range strings.SplitSeq(f.Shape, "/") {
+	for _, shape := range shapes {
 		var elem string
 		elem, rest, _ = strings.Cut(rest, "/")
 
@@ -79,7 +101,7 @@ func (f Fingerprint) Match(modulePath string) bool {
 		}
 		literal += elem[:len(before)] + elem[len(elem)-len(after):]
 	}
-	return shortHash(literal) == f.Hash && f.Inner.isIn(path)
+	return shortHash(literal) == hash
 }
 
 // isIn reports whether s may contain the text. Every string contains the zero HashedText.

@@ -97,7 +97,7 @@ func (l *List) hideInWord(word string) string {
 		// Remove the "!" that escapes capital letters in module paths. Matching ignores case.
 		path = strings.ReplaceAll(strings.ReplaceAll(path, "%21", ""), "!", "")
 		if host, _, _ := strings.Cut(path, "/"); strings.Contains(host, ".") {
-			if l.Classify(path, nil) == Withheld || l.PrimaryMayWithhold(path) {
+			if l.Classify(path, nil) == Withheld || l.matchesFingerprint(path) {
 				return word[:start] + "(private)"
 			}
 			if e := l.Of(path); e != nil && !e.Public {

@@ -32,9 +32,14 @@ func (l *List) Fingerprints() (all []names.Fingerprint) {
 // SetFingerprints gives an edge the fingerprints of its primary mirror.
 func (l *List) SetFingerprints(all []names.Fingerprint) { l.ofPrimary.Store(&all) }
 
-// PrimaryMayWithhold reports whether a path is probably [Withheld] at the primary mirror. It can be
-// true for a public path, so it must not decide on a response.
+// PrimaryMayWithhold reports whether a path is probably [Withheld] at the primary mirror, or the
+// [Parent] of such a path. It can be true for a public path, so it must not decide on a response.
 func (l *List) PrimaryMayWithhold(modulePath string) bool {
+	isParent := func(f names.Fingerprint) bool { return f.IsBelow(modulePath) && l.Of(modulePath) == nil }
+	return l.matchesFingerprint(modulePath) || slices.ContainsFunc(l.fingerprintsOfPrimary(), isParent)
+}
+
+func (l *List) matchesFingerprint(modulePath string) bool {
 	return slices.ContainsFunc(l.fingerprintsOfPrimary(), func(f names.Fingerprint) bool {
 		if !f.Match(modulePath) {
 			return false

@@ -41,3 +41,15 @@ func TestEdgeHidesWhatItsPrimaryWithholds(t *testing.T) {
 		})
 	}
 }
+
+// The go command also requests each parent of a package, whose name can be the secret.
+func TestEdgeHidesTheParentsOfWithheldPaths(t *testing.T) {
+	primary, edge := Refused("corp.example/takeover/*,merger.example/*"), new(List)
+	edge.SetFingerprints(primary.Fingerprints())
+
+	for _, path := range []string{"corp.example/takeover", "merger.example", "corp.example/handbook", "open.example"} {
+		if got, want := edge.PrimaryMayWithhold(path), primary.IsHidden(path); got != want {
+			t.Errorf("PrimaryMayWithhold(%q) = %v, want %v", path, got, want)
+		}
+	}
+}
