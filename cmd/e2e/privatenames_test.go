@@ -1,9 +1,6 @@
-//go:build long
-
 package e2e
 
 import (
-	"bytes"
 	"fmt"
 	"maps"
 	"net/http"
@@ -17,196 +14,183 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/cmd/e2e/harness"
+	"modmirror/cmd/internal/api"
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/upstream/git/gittest"
+	"modmirror/mirror/mirrortest"
 )
 
-// Each of these modules has a word in its path that matches plantedName, and is in no other text.
-var (
-	plantedInProxy  = tagOf(harness.CompanyHost+"/team/xyzzyproxy", 0)
-	plantedInGit    = tagOf("git.example.test/team/xyzzygit", 0)
-	plantedInUpload = tagOf("sdk.example.test/xyzzyupload", 0)
-	plantedFormer   = tagOf(harness.CompanyHost+"/xyzzyformer", 0) // stored before it got its bare pattern
+// secretWord is part of every private name in these tests.
+const secretWord = "takeover"
 
-	plantedServed = []module.Version{plantedInProxy, plantedInGit, plantedInUpload}
-	plantedOthers = []module.Version{
-		plantedFormer,
-		tagOf("bare.example.test/xyzzypattern/lib", 0),
-		tagOf(harness.CompanyHost+"/other/xyzzyinside", 0), // its bare pattern overrides a permission
-		tagOf("glob.example.test/xyzzyglob", 0),
-		tagOf("git.example.test/xyzzyparent", 0),
-		tagOf("pages.example.test/xyzzypages", 0), // its host is unreachable
+// writeBelow is like g.Write, and also creates the file's directory.
+func writeBelow(g airGap, name, text string) string {
+	g.T.Helper()
+	if err := os.MkdirAll(filepath.Dir(g.file(name)), 0o700); err != nil {
+		g.T.Fatal(err)
 	}
+	return g.Write(name, text)
+}
 
-	plantedName = regexp.MustCompile(`xyzzy[a-z]+`)
-)
+// commandsWithModule returns, for each command that takes module names, arguments that name mv.
+func commandsWithModule(g airGap, mv module.Version) map[string][]string {
+	dir := strings.ReplaceAll(mv.Path, "/", "-")
+	project := filepath.Dir(writeBelow(g, dir+"/app/go.mod", fmt.Sprintf("module app\n\nrequire %s %s\n", mv.Path, mv.Version)))
+	writeBelow(g, dir+"/app/go.sum", fmt.Sprintf("%s v0.9.0/go.mod %s\n", mv.Path, emptyHash))
+	builds := []string{project, mv.String(), mv.Path + "/cmd/...@latest", "--platform=none"}
 
-// Requests for private modules succeed and fail, at a node and at both kinds of edge. Their names
-// reach no client without the permission, no info log and no public upstream. TestGuardOnEveryRoute
-// checks that guardRows has each route of the route table, /metrics included.
-func TestPrivateNamesAppearNowhere(t *testing.T) {
+	gomod := "module " + mv.Path + "\n"
+	source := filepath.Dir(writeBelow(g, dir+"/source/go.mod", gomod))
+	writeBelow(g, dir+"/proxy"+harness.ArtifactPath(mv, artifact.Mod), gomod)
+	writeBelow(g, dir+"/proxy"+harness.ArtifactPath(mv, artifact.Zip),
+		string(mirrortest.Zip(mv, map[string]string{"go.mod": gomod})))
+	policy := writeBelow(g, dir+"/policy.yaml", fmt.Sprintf("rules: [{deny: %s, versions: v0.1.0, reason: old}]", mv.Path))
+
+	return map[string][]string{
+		"warm":           builds,
+		"export":         append([]string{g.file(dir + ".tar"), "--with-private=*"}, builds...),
+		"import":         {g.file(dir + "/proxy")},
+		"publish":        {"v1.1.0", source, "--include=go.mod"},
+		"prove":          {mv.String()},
+		"list":           {mv.String()},
+		"who":            {mv.String()},
+		"affected":       {mv.String()},
+		"wanted":         {mv.Path},
+		"blocks":         {"--recheck", mv.Path},
+		"doctor":         {"--module", mv.Path},
+		"policy test":    {policy},
+		"policy apply":   {policy},
+		"private check":  {mv.Path},
+		"private adopt":  {mv.String()},
+		"private disown": {mv.String()},
+		"token add":      {dir, "--read", mv.Path},
+		"waiver request": {mv.Path + "@v0.1.0", "--reason=urgent"},
+		"remove":         {mv.Path + "@v0.2.0", "--reason=leak", "--yes"},
+	}
+}
+
+const emptyHash = "h1:47DEQpj8HBSa+/TImW+5JCeuQeRkm5NMpJWZG3hSuFU="
+
+func TestNoCommandSendsAPrivateNameToAPublicSource(t *testing.T) {
 	t.Parallel()
-	w := newNameWorld(t)
-
-	w.Subtest("the sources work", func(*testing.T) {
-		for _, site := range w.sites {
-			for _, mv := range plantedServed {
-				w.WaitStatus(harness.CompanyLogin(site.p, site.tokens["owner"]), zipAt(mv), http.StatusOK)
-			}
-		}
-		w.searchRoutes()
-	})
-
-	w.Subtest("rules refuse the modules, and the sources fail", func(t *testing.T) {
-		w.git.Git("team/xyzzygit", nil, "tag", "--force", "v1.0.0", "main")
-		w.requestAsOwner()
-
-		rules := fmt.Sprintf("rules: [{deny: [%s, %s], versions: v1.0.0}]", plantedInProxy.Path, plantedFormer.Path)
-		w.runAtCentre("policy", "apply", w.Write("policy.yaml", rules))
-		for _, mv := range []module.Version{plantedFormer, plantedInUpload} {
-			w.runAtCentre("remove", mv.String(), "--reason", "a password", "--yes")
-		}
-		for _, site := range w.sites {
-			w.WaitStatus(harness.CompanyLogin(site.p, site.tokens["owner"]), zipAt(plantedInUpload), http.StatusForbidden)
-		}
-
-		w.Vault.Status("/", http.StatusInternalServerError, "cannot read "+plantedInProxy.Path)
-		if err := os.Remove(filepath.Join(w.git.Dir, "team/xyzzygit/HEAD")); err != nil {
-			t.Fatal(err)
-		}
-		w.searchRoutes()
-	})
-
-	w.Subtest("the edges are partitioned", func(*testing.T) {
-		w.cut()
-		w.searchRoutes()
-	})
-
-	for name, site := range w.sites {
-		w.wantNoName("the log of "+name, site.p.Output(), "")
+	g := airGap{harness.NewCompany(t, 0)}
+	served := g.AddPrivate("open/" + secretWord)
+	refused := module.Version{Path: "hr.example.test/" + secretWord, Version: "v1.0.0"}
+	onlyInGoEnv := module.Version{Path: "git.example.test/" + secretWord, Version: "v1.0.0"}
+	for _, configDir := range []string{".config", "Library/Application Support"} {
+		writeBelow(g, configDir+"/go/env", "GOPRIVATE=git.example.test,"+harness.CompanyHost+"\n")
 	}
-	for _, r := range w.Upstream.Requests() {
-		w.wantNoName("the upstream's log", fmt.Sprint(r), "")
-	}
-}
+	g.Start(g.PrivateFlag("hr.example.test"))
 
-type nameWorld struct {
-	*branchOffice
-	git   *gittest.Host
-	sites map[string]*guardSite
-	round int
-}
-
-func newNameWorld(t *testing.T) *nameWorld {
-	w := &nameWorld{branchOffice: newBranchOffice(t, "*"), git: gittest.New(t), sites: map[string]*guardSite{}}
-	w.git.Create("team/xyzzygit", gittest.Commit{Tags: []string{"v1.0.0"}}, gittest.Commit{})
-	for _, mv := range []module.Version{plantedInProxy, plantedInUpload, plantedFormer} {
-		w.Vault.Add(harness.CompanyArchive(mv.Path))
-	}
-	w.Vault.HTML(w.Vault.Add(tagOf(plantedInProxy.Path, 1).String()+"\n-- a.go --\n"), artifact.Zip)
-
-	// This module loses its entry. No client requests it afterwards, because its path counts as public.
-	unlisted := w.Vault.Add(harness.CompanyArchive("old.example.test/xyzzyunlisted"))
-	w.MustStop(w.centre)
-	w.centre = w.Start(w.PrivateFlag(fmt.Sprintf("{match: old.example.test, upstream: %q}", w.Vault.URL())))
-
-	tokens := map[string]string{
-		"wrong":   w.AddReadToken("wrong", harness.CompanyHost+"/other"),
-		"revoked": w.AddReadToken("revoked", "*"),
-	}
-	w.WantStatus(harness.CompanyLogin(w.centre, tokens["revoked"]), zipAt(plantedFormer), http.StatusOK)
-	w.WantStatus(harness.CompanyLogin(w.centre, tokens["revoked"]), zipAt(unlisted), http.StatusOK)
-	w.runAtCentre("token", "revoke", "revoked")
-	w.MustStop(w.centre)
-
-	flags := []string{"--list-ttl=1ms", "--not-found-ttl=1ms", "--peer-listen=127.0.0.1:0"}
-	w.centre = w.Start(append(flags, w.KeyFlag(), w.PrivateFlag(
-		fmt.Sprintf("{match: git.example.test/*/*, git: 'file://%s/{path}'}", w.git.Dir),
-		"{match: sdk.example.test, uploads: true}", "{match: pages.example.test}",
-		plantedFormer.Path, "bare.example.test/xyzzypattern", "glob.example.test/*", harness.CompanyHost+"/other/xyzzyin*"))...)
-	w.connect()
-
-	tokens["owner"] = strings.TrimSpace(w.runAtCentre("token", "add", "owner", "--read", "*", "--publish", "*"))
-	tokens["publisher"] = strings.TrimSpace(w.runAtCentre("token", "add", "publisher", "--publish", "sdk.example.test/other"))
-	harness.Upload(w.centre.URL, tokens["owner"], bytes.NewReader(w.Vault.Artifact(plantedInUpload, artifact.Zip)))
-
-	w.sites["the node"] = &guardSite{w.Company, w.centre, tokens}
-	for _, kind := range []string{"--cache-size=1GB", "--keep-all"} {
-		w.dir = t.TempDir()
-		edge := w.waitReady(w.launch(append(flags, "--edge", w.link.URL, kind)...))
-		w.sites["the edge with "+kind] = &guardSite{w.Company, edge, tokens}
-	}
-	return w
-}
-
-// requestAsOwner requests stored, damaged and missing versions with the permission to read them.
-func (w *nameWorld) requestAsOwner() {
-	rows := []guardRow{
-		{url: "/{path}/@v/list"}, {url: "/{path}/@v/main.info"}, {url: "/{path}/@v/v1.0.0.zip"},
-		{url: "/{path}/@v/v1.1.0.zip"}, {url: "/{path}/@v/v1.2.0.info"}, {url: "/pkg/{path}"},
-		{url: harness.CompanyDB + "/lookup/{path}@v1.2.0"},
-		{url: "/sumdb/" + harness.DatabaseName + "/lookup/{path}@v1.0.0"},
-		{method: "POST", url: "/warm", body: "{name}@v1.0.0\n"},
-		{method: "PUT", url: "/upload", body: guardZip},
-	}
-
-	for _, site := range w.sites {
-		for _, mv := range slices.Concat(plantedServed, plantedOthers) {
-			for _, row := range rows {
-				site.ask(row, mv, guardEscapes[0], "owner")
-			}
-		}
-	}
-}
-
-// searchRoutes sends the requests of each route, as each client without the permission. If a
-// request names a module, the clients take turns.
-func (w *nameWorld) searchRoutes() {
-	w.round++
-	w.requestAsOwner()
-	clients := []string{"anonymous", "wrong", "publisher", "revoked"}
-	modules := slices.Concat(plantedServed, plantedOthers)
-
-	table := guardRows()
-	rows := []guardRow{{url: "/search?q=xyzzy"}}
-	for _, route := range slices.Sorted(maps.Keys(table)) {
-		rows = append(rows, table[route]...)
-	}
-
-	for name, site := range w.sites {
-		search := func(row guardRow, mv module.Version, client string) {
-			_, body := site.ask(row, mv, guardEscapes[0], client)
-			w.wantNoName(fmt.Sprintf("%s %s at %s, for %s", row.method, row.url, name, client), body, mv.Path)
-		}
-
-		// The overviews come last, so that they can show what the other requests have left behind.
-		var overviews []guardRow
-		for i, row := range rows {
-			if request := row.url + row.body; !strings.Contains(request, "{path}") && !strings.Contains(request, "{name}") {
-				overviews = append(overviews, row)
+	outputs := map[string]string{}
+	for _, mv := range []module.Version{served, refused, onlyInGoEnv} {
+		commands := commandsWithModule(g, mv)
+		for _, command := range slices.Sorted(maps.Keys(commands)) {
+			// These commands query the source of one module on purpose, and do not read GOPRIVATE.
+			queriesSource := slices.Contains([]string{"doctor", "private check", "waiver request"}, command)
+			if mv == onlyInGoEnv && queriesSource {
 				continue
 			}
-			for j, mv := range modules {
-				search(row, mv, clients[(w.round+i+j)%len(clients)])
-			}
-		}
 
-		for _, row := range overviews {
-			for _, client := range clients {
-				search(row, module.Version{}, client)
+			args := slices.Concat(strings.Fields(command), commands[command], []string{"--data-dir", g.Data})
+			out, code := g.Site.RunWithExitCode(args...)
+			outputs[command+" "+mv.Path] = fmt.Sprintf("exit code %d\n%s", code, out)
+			if code == exitUsage {
+				t.Errorf("modmirror %s did not run: %s", command, out)
+			}
+			if g.UpstreamRequests(secretWord) > 0 || g.DB.Count("lookup") > 0 {
+				t.Fatalf("modmirror %s has sent %s to a public source:\n%s", command, mv.Path, out)
 			}
 		}
 	}
+
+	g.WantContains(outputs["warm "+onlyInGoEnv.Path], "exit code 0", "skipped "+onlyInGoEnv.String())
+	g.WantContains(outputs["export "+onlyInGoEnv.Path], "exit code 1", "GOPRIVATE")
+	g.WantContains(g.wantExit(exitOK, "warm", served.String(), "--data-dir", g.Data), "0 failed")
+	g.WantContains(g.export(exitOK, "served.tar", served.String(), "--with-private=*"), "of which 1 private")
+
+	t.Run("the list of commands is complete", func(t *testing.T) {
+		tested := commandsWithModule(g, served)
+		usage := regexp.MustCompile(`modmirror ([a-z -]+) [^\n` + "`" + `]*(MODULE|PATTERN)`)
+		found := usage.FindAllStringSubmatch(harness.ReadFile(t, "../../docs/reference.md"), -1)
+		if len(found) == 0 {
+			t.Fatal("the reference has no command that takes a module")
+		}
+		for _, m := range found {
+			if tested[m[1]] == nil {
+				t.Errorf("modmirror %s takes a module name, and is not tested", m[1])
+			}
+		}
+	})
 }
 
-// wantNoName reports the lines with a planted name. A response may repeat the path that was requested.
-func (w *nameWorld) wantNoName(where, text, requested string) {
-	w.T.Helper()
-	isNews := func(name string) bool { return !strings.Contains(requested, name) }
+func TestRequireLoginHidesPrivatePatterns(t *testing.T) {
+	t.Parallel()
+	g := airGap{harness.NewCompany(t, 0)}
+	pattern := "git.example.test/" + secretWord
+	node := g.Start(g.PrivateFlag(fmt.Sprintf("{match: %s, upstream: %q}", pattern, g.Vault.URL())), "--require-login")
+	token := g.AddReadToken("prometheus", "example.com")
 
-	for line := range strings.Lines(strings.ToLower(text)) {
-		if strings.Contains(line, "xyzzy") && slices.ContainsFunc(plantedName.FindAllString(line, -1), isNews) {
-			w.T.Errorf("%s: got %.400q, want no private name", where, line)
+	for _, p := range []*harness.Process{node, harness.CompanyLogin(node, "wrong")} {
+		for _, path := range []string{"/metrics", "/status", "/", "/health", "/index", "/readyz?writes", "/signin",
+			"/manual", "/robots.txt", "/vulndb/index/modules.json", api.ShowSetup.Path} {
+			if _, body := g.Get(p, path); strings.Contains(body, secretWord) || strings.Contains(body, harness.CompanyHost) {
+				t.Errorf("%s names a private pattern without a valid token:\n%s", path, body)
+			}
 		}
 	}
+
+	// The alerts still tell the entries apart.
+	g.WantResponse(node, "/metrics", http.StatusOK, `modmirror_private_upstream_silent{match="entry 3"} 0`)
+	g.WantResponse(harness.CompanyLogin(node, token), "/metrics", http.StatusOK,
+		`modmirror_private_upstream_silent{match="`+pattern+`"} 0`)
+}
+
+func TestBundleWithoutRulesCarriesRemovals(t *testing.T) {
+	t.Parallel()
+	g := airGap{harness.NewCompany(t, 0)}
+	lib, denied, secret := g.AddPublic("lib"), g.AddPublic("denied"), g.AddPrivate("open/"+secretWord)
+	zipOf := func(mv module.Version) string { return harness.ArtifactPath(mv, artifact.Zip) }
+	entries := g.PrivateFlag()
+	g.Start(entries)
+	inner, importBundle := g.startOffline("inner", entries)
+
+	g.export(exitOK, "1.tar", lib.String(), denied.String(), secret.String(), "--with-private=*")
+	importBundle(exitOK, g.file("1.tar"), g.keyFlag())
+	g.MustRun("policy", "apply", g.Write("policy.yaml", "rules: [{deny: "+denied.Path+", reason: licence}]"), "--data-dir", g.Data)
+	g.MustRun("remove", secret.String(), "--reason=password", "--yes", "--data-dir", g.Data)
+
+	// The refusal of the rules names both remedies, which the next two exports follow.
+	g.WantContains(g.export(exitFailure, "2.tar", "--with-rules"), "outside --with-private: "+secret.Path)
+	g.export(exitOK, "2.tar", "--with-rules", "--with-private", secret.Path)
+	importBundle(exitOK, g.file("2.tar"), g.keyFlag())
+
+	g.MustRun("remove", lib.String(), "--reason=malware", "--yes", "--data-dir", g.Data)
+	g.export(exitOK, "3.tar", "--since", g.file("2.tar"))
+	if strings.Contains(harness.ReadFile(t, g.file("3.tar")), secretWord) {
+		t.Error("a bundle names a private module without --with-private")
+	}
+	g.WantContains(importBundle(exitOK, g.file("3.tar"), g.keyFlag()), "1 removed version")
+	g.WantResponse(inner, zipOf(lib), http.StatusForbidden, "malware")
+	g.WantResponse(inner, zipOf(secret), http.StatusForbidden, "password")
+	g.WantResponse(inner, zipOf(denied), http.StatusForbidden, "licence")
+
+	g.MustRun("remove", lib.String(), "--undo", "--reason=false alarm", "--data-dir", g.Data)
+	g.export(exitOK, "4.tar", lib.String())
+	importBundle(exitOK, g.file("4.tar"), g.keyFlag())
+	importBundle(exitOK, g.file("3.tar"), g.keyFlag())
+	g.WantStatus(inner, zipOf(lib), http.StatusOK)
+}
+
+func TestExportRefusesAFeedWithAPrivateName(t *testing.T) {
+	t.Parallel()
+	g := airGap{harness.NewCompany(t, 0)}
+	secret := g.AddPrivate("open/" + secretWord)
+	outer := g.Start(g.PrivateFlag())
+
+	const advisory = `[{"id":"MAL-2030-1","affected":[{"package":{"ecosystem":"Go","name":%q},"versions":["1.0.0"]}]}]`
+	feed := g.Write("feed.json", fmt.Sprintf(advisory, secret.Path))
+	g.MustRun("policy", "apply", g.Write("policy.yaml", "rules: [{advisories: "+feed+"}]"), "--data-dir", g.Data)
+	g.WaitStatus(outer, harness.ArtifactPath(secret, artifact.Zip), http.StatusForbidden)
+
+	g.WantContains(g.export(exitFailure, "rules.tar", "--with-rules"), "outside --with-private: "+secret.Path)
 }
