@@ -51,7 +51,7 @@ func (m *Mirror) mayRead(rd *reader, modulePath string) (err error) {
 	rd.privateEpoch = m.config.Private.Epoch()
 	rd.audience, err = m.guard.MayRead(rd.request, modulePath)
 	rd.dependsOnLogin = rd.dependsOnLogin || rd.audience == guard.Readers
-	rd.hidePath = rd.hidePath || err != nil
+	rd.hidePath = rd.hidePath || err != nil || m.config.Private.PrimaryMayWithhold(modulePath)
 	return err
 }
 

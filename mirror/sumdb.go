@@ -62,7 +62,7 @@ func (m *Mirror) checkPublicLookup(w *response, path string) error {
 	escaped, _, _ := strings.Cut(lookup, "@")
 	mod, err := module.UnescapePath(escaped)
 	_, accessErr := m.guard.AudienceOf(mod)
-	w.hidePath = err != nil || accessErr != nil
+	w.hidePath = err != nil || accessErr != nil || m.config.Private.PrimaryMayWithhold(mod)
 	if !m.config.Private.IsConfigured(mod) {
 		return accessErr
 	}
