@@ -107,10 +107,15 @@ func (n *node) importRefusals(ctx context.Context, p *part, offer bundle.Refusal
 	}
 
 	_, err = call(ctx, n, bundle.ImportRefusals, offer)
-	if errors.As(err, new(client.NotFoundError)) {
-		return errors.New("the node runs an older version of modmirror than this command; upgrade it")
+	if !errors.As(err, new(client.NotFoundError)) {
+		return err
 	}
-	return err
+
+	// The node runs 0.10.0, which can import everything else.
+	if len(offer.Refusals.Removals)+len(offer.Refusals.Blocks) > 0 {
+		p.reportProblem(importer.Failed, "removals and malware blocks", "the node is too old for them; upgrade it")
+	}
+	return nil
 }
 
 func (n *node) importFeed(ctx context.Context, b *bundle.Bundle, feed bundle.Place) error {
