@@ -5,5 +5,3 @@ package listener
 import "net"
 
 func limitUnsent(net.Conn) {}
-
-func unacked(net.Conn) int { return 0 }

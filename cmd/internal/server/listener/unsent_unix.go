@@ -15,12 +15,6 @@ func limitUnsent(conn net.Conn) {
 	control(conn, func(fd int) { _ = unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT, batchSize) })
 }
 
-// unacked returns how many written bytes the client has not acknowledged. Only Linux reports any.
-func unacked(conn net.Conn) (n int) {
-	control(conn, func(fd int) { n, _ = unix.IoctlGetInt(fd, unix.TIOCOUTQ) })
-	return n
-}
-
 func control(conn net.Conn, f func(fd int)) {
 	tcp, ok := conn.(*net.TCPConn)
 	if !ok {
