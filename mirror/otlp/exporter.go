@@ -7,11 +7,14 @@
 //     that has worked so far. Requests that cannot be exported are dropped and counted.
 //   - Requests that are only sampled never displace slow or failed ones.
 //   - A span names no client, and has no error text. Its path has passed [Config.Redact].
+//   - After a failure, only an accepted span shows that the collector works.
 //   - The configured headers go to the endpoint only, because no redirect is followed.
 package otlp
 
 import (
 	"bytes"
+	"cmp"
+	"compress/gzip"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -19,11 +22,13 @@ import (
 	"io"
 	"log/slog"
 	"maps"
+	"math/rand/v2"
 	"net/http"
 	"strings"
 	"sync/atomic"
 	"time"
 
+	tracepb "go.opentelemetry.io/proto/otlp/trace/v1"
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
@@ -44,11 +49,20 @@ const (
 	flushWait   = 500 * time.Millisecond
 )
 
+// Target is a collector, and the way to talk to it.
+type Target struct {
+	URL string // the result of [ParseEndpoint]
+	// OtherURL is tried if the collector does not know URL. It may be empty.
+	OtherURL string
+	Header   http.Header // may be nil
+	Gzip     bool
+	Timeout  time.Duration // of one export; default 10 s
+}
+
 // Config says where spans go, and what they may contain.
 type Config struct {
-	URL        string      // the result of [ParseEndpoint]
-	Header     http.Header // may be nil
-	HeaderFile string      // has further headers, see [ReadHeader]; read again for each export
+	Target
+	HeaderFile string // has further headers, see [ReadHeader]; read again for each export
 	UserAgent  string
 
 	Resource map[string]string // the attributes of this node
@@ -111,8 +125,7 @@ func (x *Exporter) Run(ctx context.Context, c Config) {
 
 	s := newSender(x, c)
 
-	// An empty export shows a wrong setting at the start, and the end of a fault on an idle node.
-	s.export(ctx, sending, nil)
+	s.export(ctx, sending, nil) // shows a wrong setting at the start
 	for ctx.Err() == nil {
 		var probe <-chan time.Time
 		if x.IsFailing() {
@@ -163,7 +176,7 @@ type sender struct {
 func newSender(x *Exporter, c Config) *sender {
 	client := &http.Client{
 		Transport:     egress.Checked(c.Transport),
-		Timeout:       sendTimeout,
+		Timeout:       cmp.Or(c.Timeout, sendTimeout),
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}
 	return &sender{Exporter: x, config: c, client: client, encoder: newEncoder(c)}
@@ -172,7 +185,7 @@ func newSender(x *Exporter, c Config) *sender {
 // export sends a batch, and retries as the protocol prescribes. The end of running stops the retries,
 // and the end of sending aborts a request.
 func (s *sender) export(running, sending context.Context, batch []requests.Entry) {
-	body, err := proto.Marshal(s.encoder.encode(batch))
+	body, err := s.encode(batch)
 	if err != nil {
 		s.config.Log.Error("spans cannot be encoded", "err", err)
 		s.dropped.Add(int64(len(batch)))
@@ -181,15 +194,18 @@ func (s *sender) export(running, sending context.Context, batch []requests.Entry
 
 	began := time.Now()
 	for pause := time.Second; ; pause = min(2*pause, maxPause) {
-		rejected, err := s.post(sending, body)
+		err := s.postToEither(sending, body)
 		s.report(err)
 		if err == nil {
-			s.dropped.Add(int64(min(rejected, uint64(len(batch))))) // the collector counts spans, and names none
+			return
+		}
+		if rejected, ok := errors.AsType[rejectedError](err); ok {
+			s.dropped.Add(int64(min(uint64(rejected), uint64(len(batch))))) // the collector counts spans, and names none
 			return
 		}
 
 		fault, isTransient := errors.AsType[transientError](err)
-		wait := max(pause, fault.retryAfter)
+		wait := max(pause+rand.N(pause/2), fault.retryAfter) // the jitter keeps the nodes from retrying together
 		givesUp := !isTransient || len(batch) == 0 || time.Since(began)+wait > retryFor
 		if givesUp || !task.Sleep(running, wait) {
 			s.dropped.Add(int64(len(batch)))
@@ -197,6 +213,29 @@ func (s *sender) export(running, sending context.Context, batch []requests.Entry
 			return
 		}
 	}
+}
+
+// encode returns the body of an export. A collector accepts an empty one without asking its pipeline,
+// so after a failure, an empty batch gets a span.
+func (s *sender) encode(batch []requests.Entry) ([]byte, error) {
+	data := s.encoder.encode(batch)
+	if len(batch) == 0 && s.IsFailing() {
+		data.ResourceSpans[0].ScopeSpans[0].Spans = []*tracepb.Span{testSpan()}
+	}
+
+	body, err := proto.Marshal(data)
+	if err != nil {
+		return nil, err
+	}
+	if !s.config.Gzip {
+		return body, nil
+	}
+
+	var compressed bytes.Buffer
+	w := gzip.NewWriter(&compressed)
+	_, _ = w.Write(body) // Close returns the error
+	err = w.Close()
+	return compressed.Bytes(), err
 }
 
 // report logs the beginning and the end of a failure.
@@ -216,11 +255,34 @@ type transientError struct {
 	retryAfter time.Duration
 }
 
-// post makes one attempt, and returns the number of spans that the collector has rejected.
-func (s *sender) post(ctx context.Context, body []byte) (rejected uint64, err error) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, s.config.URL, bytes.NewReader(body))
+// rejectedError is the number of spans that a collector has rejected in a successful response.
+type rejectedError uint64
+
+func (e rejectedError) Error() string {
+	return fmt.Sprintf("the collector has rejected spans (%d); its log says why", uint64(e))
+}
+
+var errUnknownPath = errors.New("check the URL's path, which usually ends with /v1/traces")
+
+// postToEither makes one attempt. If only the other URL exists, later attempts begin with that one.
+func (s *sender) postToEither(ctx context.Context, body []byte) error {
+	c := &s.config
+	err := s.post(ctx, c.URL, body)
+	if !errors.Is(err, errUnknownPath) || c.OtherURL == "" {
+		return err
+	}
+
+	err = s.post(ctx, c.OtherURL, body)
+	if !errors.Is(err, errUnknownPath) {
+		c.URL, c.OtherURL = c.OtherURL, c.URL
+	}
+	return err
+}
+
+func (s *sender) post(ctx context.Context, url string, body []byte) error {
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, url, bytes.NewReader(body))
 	if err != nil {
-		return 0, err
+		return err
 	}
 	if h, err := ReadHeader(s.config.HeaderFile); err == nil {
 		s.fileHeader = h
@@ -229,19 +291,25 @@ func (s *sender) post(ctx context.Context, body []byte) (rejected uint64, err er
 	maps.Copy(req.Header, s.config.Header)
 	maps.Copy(req.Header, s.fileHeader)
 	req.Header.Set("Content-Type", "application/x-protobuf")
+	if s.config.Gzip {
+		req.Header.Set("Content-Encoding", "gzip")
+	}
 
 	resp, err := s.client.Do(req)
 	if err != nil {
-		return 0, transientError{error: explain(errors.Unwrap(err))} // without the URL, whose query may be secret
+		return transientError{error: explain(errors.Unwrap(err))} // without the URL, whose query may be secret
 	}
 	defer resp.Body.Close()
 	if err := checkResponse(resp); err != nil {
-		return 0, err
+		return err
 	}
 
 	const maxResponse = 64 << 10
 	response, _ := io.ReadAll(io.LimitReader(resp.Body, maxResponse)) // after a success, a retry would duplicate spans
-	return rejectedSpans(response), nil
+	if rejected := rejectedSpans(response); rejected > 0 {
+		return rejectedError(rejected)
+	}
+	return nil
 }
 
 const portAdvice = "name the collector's port for OTLP/HTTP, usually 4318"
@@ -267,11 +335,13 @@ func checkResponse(resp *http.Response) error {
 		return transientError{err, retry.ParseRetryAfter(resp.Header.Get("Retry-After"), time.Now())}
 	case http.StatusUnauthorized, http.StatusForbidden:
 		return fmt.Errorf("%w; check the credential in --otlp-header-file", err)
+	case http.StatusNotFound, http.StatusMethodNotAllowed:
+		return fmt.Errorf("%w; %w, and %s", err, errUnknownPath, portAdvice)
 	}
 
 	switch {
 	case status/100 != 2:
-		return fmt.Errorf("%w; check the URL's scheme and path, and %s", err, portAdvice)
+		return fmt.Errorf("%w; see the collector's log, check the URL's scheme, and %s", err, portAdvice)
 	case strings.HasPrefix(resp.Header.Get("Content-Type"), "text/html"):
 		return errors.New("the endpoint responds with a web page; " + portAdvice)
 	}

@@ -2,6 +2,7 @@ package otlp
 
 import (
 	"bytes"
+	"compress/gzip"
 	"context"
 	"encoding/hex"
 	"fmt"
@@ -45,12 +46,16 @@ type export struct {
 
 // newSite returns when the collector has accepted the empty first export.
 func newSite(t *testing.T, headerFile string) *site {
+	return newSiteWith(t, Target{URL: "http://collector/v1/traces?key=querysecret"}, headerFile)
+}
+
+func newSiteWith(t *testing.T, target Target, headerFile string) *site {
 	s := &site{Exporter: NewExporter(), t: t}
 	ctx, cancel := context.WithCancel(t.Context())
 	var g sync.WaitGroup
 	g.Go(func() {
 		s.Run(ctx, Config{
-			URL: "http://collector/v1/traces?key=querysecret", HeaderFile: headerFile, Transport: s,
+			Target: target, HeaderFile: headerFile, Transport: s,
 			Redact: func(path string) string { return path }, Log: slog.New(slog.NewTextHandler(&s.log, nil)),
 		})
 	})
@@ -64,6 +69,9 @@ func newSite(t *testing.T, headerFile string) *site {
 }
 
 func (s *site) RoundTrip(r *http.Request) (*http.Response, error) {
+	if r.Header.Get("Content-Encoding") == "gzip" {
+		r.Body, _ = gzip.NewReader(r.Body)
+	}
 	body, _ := io.ReadAll(r.Body)
 	var data tracepb.TracesData
 	if err := proto.Unmarshal(body, &data); err != nil || r.URL.Host != "collector" {
@@ -133,7 +141,7 @@ func TestResponseDecidesAboutRetry(t *testing.T) {
 	}{
 		"success":         {respond: respond(200, "")},
 		"a warning":       {respond: respond(200, "\x0a\x04\x12\x02no")},
-		"partial success": {respond: respond(200, partial), dropped: 1},
+		"partial success": {respond: respond(200, partial), dropped: 1, log: "rejected spans (5)"},
 		"429":             {respond: respond(429, "", "Retry-After", "20"), retryAfter: 20 * time.Second, log: "429"},
 		"502":             {respond: respond(502, ""), retryAfter: time.Second, log: "502"},
 		"503":             {respond: respond(503, ""), retryAfter: time.Second, log: "503"},
@@ -156,11 +164,12 @@ func TestResponseDecidesAboutRetry(t *testing.T) {
 
 				var retryAfter time.Duration
 				for _, e := range s.take() {
-					if len(e.spans) > 0 {
+					if len(e.spans) > 0 && e.spans[0].Name == "GET" {
 						retryAfter = e.at.Sub(first.at)
 					}
 				}
-				if retryAfter != tt.retryAfter || s.Dropped() != tt.dropped {
+				const jitter = time.Second / 2
+				if retryAfter < tt.retryAfter || retryAfter >= tt.retryAfter+jitter || s.Dropped() != tt.dropped {
 					t.Errorf("retried after %v, and dropped %d; want %v and %d", retryAfter, s.Dropped(), tt.retryAfter, tt.dropped)
 				}
 				if s.IsFailing() {
@@ -276,4 +285,60 @@ func TestHeaderFileIsReadAgain(t *testing.T) {
 			}
 		}
 	})
+}
+
+// The real receiver accepts an empty export before its pipeline sees it.
+func TestCollectorThatRefusesEverySpanNeverWorks(t *testing.T) {
+	for name, refuse := range map[string]http.HandlerFunc{
+		"400":             respond(400, ""),
+		"503":             respond(503, ""),
+		"a timeout":       hang,
+		"partial success": respond(200, "\x0a\x02\x08\x01"),
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := newSite(t, "")
+				s.respondWith(func(w http.ResponseWriter, r *http.Request) {
+					if len(s.exports[len(s.exports)-1].spans) > 0 {
+						refuse(w, r)
+					}
+				})
+				s.Add(entry("a"), true)
+				time.Sleep(time.Hour)
+				synctest.Wait()
+				if log := s.log.String(); !s.IsFailing() || strings.Contains(log, "exported again") || s.Dropped() != 1 {
+					t.Errorf("IsFailing = %v with %d drops, want true with 1; log:\n%s", s.IsFailing(), s.Dropped(), log)
+				}
+
+				s.respondWith(nil)
+				time.Sleep(retryFor)
+				if s.IsFailing() {
+					t.Error("an idle node does not notice that the collector works again")
+				}
+			})
+		})
+	}
+}
+
+func TestSpansReachWhicheverPathExists(t *testing.T) {
+	for _, path := range []string{"/own/v1/traces", "/own"} {
+		synctest.Test(t, func(t *testing.T) {
+			target := Target{URL: "http://collector/own/v1/traces", OtherURL: "http://collector/own", Gzip: true}
+			s := newSiteWith(t, target, "")
+			s.respondWith(func(w http.ResponseWriter, r *http.Request) {
+				if r.URL.Path != path {
+					w.WriteHeader(http.StatusNotFound)
+				}
+			})
+			s.Add(entry("a"), true)
+			time.Sleep(time.Second)
+			s.take()
+
+			s.Add(entry("b"), true)
+			got := s.take()
+			if len(got) != 1 || got[0].header.Get("Content-Encoding") != "gzip" || s.IsFailing() || s.Dropped() != 0 {
+				t.Errorf("%s: got %d exports and %d drops, want one with gzip and no drop", path, len(got), s.Dropped())
+			}
+		})
+	}
 }

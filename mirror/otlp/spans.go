@@ -5,7 +5,9 @@ import (
 	"encoding/hex"
 	"maps"
 	"math/rand/v2"
+	"net/http"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -24,6 +26,9 @@ import (
 //	      sumdb              n2
 //	      upstream           n2
 //	  client                 n1
+//
+// If the request has joined the call of another request or of a prefetch, the call's details are in
+// that other trace, and "node n2" links to them.
 type encoder struct {
 	resource *resourcepb.Resource
 	redact   func(path string) string
@@ -63,6 +68,11 @@ var methods = []string{"GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS
 
 // requestSpan follows opentelemetry.io/docs/specs/semconv/http/http-spans.
 func (c *encoder) requestSpan(e requests.Entry) *tracepb.Span {
+	scheme := "http"
+	if e.IsHTTPS || e.For != "" {
+		scheme = "https"
+	}
+
 	name, method := "HTTP", "_OTHER"
 	switch {
 	case e.For != "":
@@ -73,18 +83,37 @@ func (c *encoder) requestSpan(e requests.Entry) *tracepb.Span {
 
 	s := newSpan(&tracepb.Span{TraceId: decodeID(e.TraceID()), SpanId: decodeID(e.Parent)}, name, e.Start, e.Took)
 	s.Kind = tracepb.Span_SPAN_KIND_SERVER
-	if e.Failed {
+	if e.IsBackground {
+		s.SpanId, s.ParentSpanId = s.ParentSpanId, nil // the requests that have joined the call link to this id
+	}
+	if kind := errorType(e); kind != "" {
 		s.Status = &tracepb.Status{Code: tracepb.Status_STATUS_CODE_ERROR}
+		s.Attributes = addText(s.Attributes, "error.type", kind)
 	}
 
 	s.Attributes = addText(s.Attributes, "modmirror.request.id", e.ID)
 	s.Attributes = addText(s.Attributes, "http.request.method", method)
+	s.Attributes = addText(s.Attributes, "url.scheme", scheme)
 	s.Attributes = addText(s.Attributes, "url.path", c.redact(e.Path))
 	if e.Status != 0 {
 		status := &commonpb.AnyValue{Value: &commonpb.AnyValue_IntValue{IntValue: int64(e.Status)}}
 		s.Attributes = append(s.Attributes, &commonpb.KeyValue{Key: "http.response.status_code", Value: status})
 	}
 	return s
+}
+
+// errorType returns the attribute error.type, or "" if the server has made no error. A 4xx is the
+// client's error.
+func errorType(e requests.Entry) string {
+	switch {
+	case !e.Failed || e.Status/100 == 4:
+		return ""
+	case e.Status >= http.StatusInternalServerError:
+		return strconv.Itoa(e.Status)
+	case e.For != "":
+		return "_OTHER"
+	}
+	return "cut_off"
 }
 
 // stepSpans returns a span for each step of a millisecond or more. All waits for one call share a span,
@@ -114,11 +143,20 @@ func (c *encoder) stepSpans(e requests.Entry, request *tracepb.Span) (spans []*t
 		}
 
 		s.Kind, calls[step.Call] = tracepb.Span_SPAN_KIND_CLIENT, s
+		if step.CallTrace != "" {
+			s.Links = []*tracepb.Span_Link{{TraceId: decodeID(step.CallTrace), SpanId: decodeID(step.Call)}}
+		}
 		if step.Joined == "" && !c.usedCalls[step.Call] {
 			s.SpanId, c.usedCalls[step.Call] = decodeID(step.Call), true
 		}
 	}
 	return spans
+}
+
+// testSpan returns a span that belongs to no request.
+func testSpan() *tracepb.Span {
+	id := binary.BigEndian.AppendUint64(make([]byte, 8), rand.Uint64()|1)
+	return newSpan(&tracepb.Span{TraceId: id}, "test of the collector", time.Now(), 0)
 }
 
 func newSpan(parent *tracepb.Span, name string, start time.Time, took time.Duration) *tracepb.Span {

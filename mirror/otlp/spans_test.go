@@ -1,8 +1,10 @@
 package otlp
 
 import (
+	"bytes"
 	"encoding/hex"
 	"fmt"
+	"net/http"
 	"strings"
 	"testing"
 	"time"
@@ -93,5 +95,44 @@ func TestSpanHasNoClientAndNoErrorText(t *testing.T) {
 	}
 	if got := spansOf(e)[0].Status.GetCode(); got != tracepb.Status_STATUS_CODE_ERROR {
 		t.Errorf("status = %v, want an error", got)
+	}
+}
+
+func TestServerSpanFollowsHTTPConventions(t *testing.T) {
+	for status, wantType := range map[int]string{401: "", 403: "", 502: "502", 0: "cut_off", 200: "cut_off"} {
+		e := entry("a")
+		e.IsHTTPS, e.Result = true, requests.Result{Status: status, Failed: true}
+
+		span, got := spansOf(e)[0], map[string]string{}
+		for _, a := range span.Attributes {
+			got[a.Key] = a.Value.GetStringValue()
+		}
+		isError := span.Status.GetCode() == tracepb.Status_STATUS_CODE_ERROR
+		if got["error.type"] != wantType || isError != (wantType != "") || got["url.scheme"] != "https" {
+			t.Errorf("%d: got %v with the status %v, want the error.type %q and https", status, got, span.Status, wantType)
+		}
+	}
+}
+
+func TestRequestLinksToTheRootSpanOfItsPrefetch(t *testing.T) {
+	h := http.Header{}
+	ctx, prefetch := trace.Branch(trace.Background(t.Context(), "prefetch"))
+	defer trace.BeginCall(ctx, "n2", h).End(nil)
+
+	var request trace.Trace
+	request.Init(trace.Origin{ID: "build"}, time.Now(), nil)
+	defer trace.Follow(trace.With(t.Context(), &request), prefetch).End()
+
+	owner := entry("", trace.Step{Kind: trace.Upstream, Took: time.Second})
+	owner.Origin, owner.For = trace.ReadOrigin(h), "n1"
+	root := spansOf(owner)[0]
+
+	spans := spansOf(entry("build", request.Steps(time.Now())...))
+	links := spans[len(spans)-1].Links
+	if len(links) != 1 || !bytes.Equal(links[0].TraceId, root.TraceId) || !bytes.Equal(links[0].SpanId, root.SpanId) {
+		t.Errorf("got the links %v, want one to %v", links, root)
+	}
+	if root.ParentSpanId != nil {
+		t.Errorf("the owner's span has the parent %x, which no node exports", root.ParentSpanId)
 	}
 }

@@ -25,7 +25,7 @@ func newLogHealth(c config.Node, metrics prometheus.Registerer) *logHealth {
 	if c.Origin != nil && c.Origin.Log != nil {
 		h.main = &c.Origin.Log.Health
 	}
-	if c.OTLP.Endpoint != "" {
+	if c.OTLP.IsOn() {
 		h.traces = otlp.NewExporter()
 	}
 

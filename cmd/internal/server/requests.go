@@ -26,11 +26,15 @@ func newRequestList(n *Node) *requests.List {
 // exportTraces sends the list's requests to --otlp-endpoint, if that is set. It needs the route table.
 func exportTraces(n *Node) error {
 	settings := n.config.OTLP
-	if settings.Endpoint == "" {
+	if !settings.IsOn() {
 		return nil
 	}
 
-	url, header, err := settings.Target()
+	target, err := settings.Target()
+	if err != nil {
+		return err
+	}
+	tlsConfig, err := settings.TLS()
 	if err != nil {
 		return err
 	}
@@ -43,13 +47,12 @@ func exportTraces(n *Node) error {
 	}
 
 	// A transport closes its idle connections if a host hangs, so the collector gets its own.
-	transport := egress.NewTransport(egress.Options{})
+	transport := egress.NewTransport(egress.Options{TLS: tlsConfig})
 	n.parts.onClose(transport.CloseIdleConnections)
 
 	names := accessLogConfig(n)
 	c := otlp.Config{
-		URL:        url,
-		Header:     header,
+		Target:     target,
 		HeaderFile: settings.HeaderFile,
 		UserAgent:  n.config.Build.UserAgent(),
 		Resource:   resource,
