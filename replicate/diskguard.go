@@ -1,6 +1,7 @@
 package replicate
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -8,6 +9,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk"
+	"modmirror/mirror/base/report/trace"
 )
 
 // diskGuard permanently stops all writes to the Raft log and the catalog at the first disk fault.
@@ -20,11 +22,16 @@ type diskGuard struct {
 	dir string // the data directory, for messages
 
 	beforeWrite func(what string) error // see Config.BeforeWrite
+
+	// steps has the step [trace.Store] while a write runs. A request that waits for a commit follows
+	// it, so that a slow disk of this node does not look like a slow quorum.
+	steps *trace.Trace
 }
 
 // newDiskGuard returns a guard that considers a write hung once it exceeds the given duration.
 func newDiskGuard(dir string, hungLimit time.Duration) *diskGuard {
-	return &diskGuard{Latch: disk.NewLatch(hungLimit), dir: dir}
+	_, steps := trace.Branch(context.Background())
+	return &diskGuard{Latch: disk.NewLatch(hungLimit), dir: dir, steps: steps}
 }
 
 // errFull means that a write failed for lack of disk space and changed nothing.
@@ -88,6 +95,7 @@ func (g *diskGuard) Write(what string, write func() error) error {
 	}
 
 	err := g.Watch(what, func() error {
+		defer trace.Begin(trace.With(context.Background(), g.steps), trace.Store).End()
 		if g.beforeWrite != nil {
 			if err := g.beforeWrite(what); err != nil {
 				return err

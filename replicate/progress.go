@@ -8,6 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/report/trace"
 	"modmirror/replicate/catalog"
 )
 
@@ -52,6 +53,10 @@ type Progress struct {
 	core    *raftCore
 }
 
+// DiskSteps returns a trace that has the step [trace.Store] while this node writes its Raft log or its
+// catalog. A request that waits for a commit follows it.
+func (p *Progress) DiskSteps() *trace.Trace { return p.core.guard.steps }
+
 // AwaitApplied waits until this node's catalog has the effects of all entries up to index.
 //
 // It also returns if the only remaining entries are barriers and no-ops (see [Progress]). This
@@ -60,6 +65,7 @@ type Progress struct {
 func (p *Progress) AwaitApplied(ctx context.Context, index uint64) error {
 	errText := fmt.Sprintf("entry %d is committed, but not applied on this node yet", index)
 	begin := time.Now()
+	defer trace.Follow(ctx, p.DiskSteps()).End()
 
 	return p.awaitCatalog(ctx, errText, func(s catalog.Tx) (bool, error) {
 		applied, _ := s.Applied()

@@ -63,6 +63,7 @@ func (p *Proposer) propose(ctx context.Context, c catalog.Command, acks ...artif
 	}
 
 	defer trace.Begin(ctx, trace.Commit).End()
+	defer trace.Follow(ctx, p.progress.DiskSteps()).End()
 	p.commits.begin()
 	defer func() { p.commits.end(err) }()
 

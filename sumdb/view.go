@@ -9,6 +9,7 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/report/trace"
 )
 
 // view is a tlog.HashReader for one tree, which reads tiles from the store or from sources.
@@ -157,6 +158,8 @@ func (v *view) read(indexes []int64, a attempt) ([]tlog.Hash, error) {
 // save passes the tiles that v has kept in memory to put, which stores them. Call it only after the
 // tree is proven consistent with the committed one.
 func (v *view) save(put func([]tlog.Tile, [][]byte) error) error {
+	defer trace.Begin(v.ctx, trace.Store).End()
+
 	tiles := make([]tlog.Tile, 0, len(v.staged))
 	data := make([][]byte, 0, len(v.staged))
 	for t, b := range v.staged {
@@ -254,6 +257,7 @@ func (r *tileReader) SaveTiles(tiles []tlog.Tile, data [][]byte) {
 		return
 	}
 	if r.staged == nil {
+		defer trace.Begin(r.ctx, trace.Store).End()
 		r.err = r.trees.config.Tiles.PutOrBuffer(tiles, data)
 		return
 	}
