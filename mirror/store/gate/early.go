@@ -33,7 +33,8 @@ type earlyFetch struct {
 	// probeTimer starts probing the upstream for a zip if the lookup takes too long. It may be nil.
 	probeTimer *time.Timer
 	steps      *trace.Trace
-	done       chan struct{} // closed when the fields below are final
+	overlap    *trace.Overlap // with the lookup; nil for a zip, which is only probed
+	done       chan struct{}  // closed when the fields below are final
 	body       []byte
 	source     string
 	err        error
@@ -60,11 +61,13 @@ func (g *Gate) newEarlyFetch(ctx context.Context, mv module.Version, k artifact.
 	lookupCtx, cancelLookup := context.WithCancel(ctx)
 	e.lookupCtx = lookupCtx
 
-	ctx, e.steps = trace.Branch(ctx)
-	e.start = sync.OnceFunc(func() { go e.run(ctx, g.config.Upstream, mv, cancelLookup) })
+	fetchCtx, steps := trace.Branch(ctx)
+	e.steps = steps
+	e.start = sync.OnceFunc(func() { go e.run(fetchCtx, g.config.Upstream, mv, cancelLookup) })
 
 	switch {
 	case k != artifact.Zip:
+		e.overlap = trace.BeginOverlap(ctx, steps)
 		e.start()
 	case !g.config.NoZipProbe:
 		e.probeTimer = time.AfterFunc(SlowRecord, e.start)
@@ -116,6 +119,18 @@ func (e *earlyFetch) upstreamError() error {
 	return e.err
 }
 
+// beginWait begins the step in which the request waits only for the fetch. A fetch that has outlasted
+// the lookup gets the lookup's time too.
+func (e *earlyFetch) beginWait(ctx context.Context) *trace.Span {
+	select {
+	case <-e.done:
+		e.overlap.End(false)
+	default:
+		e.overlap.End(true)
+	}
+	return trace.Follow(ctx, e.steps)
+}
+
 // graceTime is how long the upstream may take to answer after the checksum database has failed. If
 // neither responds, this node has probably lost its upstream access. Giving up early lets another
 // node fetch the artifact.
@@ -124,7 +139,7 @@ const graceTime = 10 * time.Second
 // awaitError waits for the upstream's response and returns its error, if any. It returns nil if
 // timeout fires first.
 func (e *earlyFetch) awaitError(ctx context.Context, timeout <-chan time.Time) error {
-	defer trace.Follow(ctx, e.steps).End()
+	defer e.beginWait(ctx).End()
 
 	e.start()
 	select {
@@ -148,7 +163,7 @@ func (e *earlyFetch) deliver(ctx context.Context, in *intake) (done bool, err er
 	}
 
 	// There is no need to select on ctx, because canceling it also ends the fetch.
-	waiting := trace.Follow(ctx, e.steps)
+	waiting := e.beginWait(ctx)
 	<-e.done
 	waiting.End()
 

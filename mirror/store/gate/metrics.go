@@ -16,6 +16,7 @@ var stageOf = map[trace.Kind]string{
 	trace.Upstream: "download",
 	trace.Git:      "download",
 	trace.Node:     "download", // an edge waits for its primary mirror
+	trace.Pull:     "download",
 	trace.Verify:   "check",
 	trace.Store:    "store",
 	trace.Copy:     "publish",
@@ -44,7 +45,7 @@ func (g *Gate) measure(ctx context.Context) (_ context.Context, end func()) {
 		waiting.End()
 
 		stages := map[string]time.Duration{}
-		for _, step := range ingest.Steps(time.Now()) {
+		for _, step := range ingest.Stages(time.Now()) {
 			if stage, ok := stageOf[step.Kind]; ok {
 				stages[stage] += step.Took
 			}

@@ -7,6 +7,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/report/trace"
 	"modmirror/mirror/base/retry"
 )
 
@@ -14,6 +15,15 @@ import (
 // a private version. It also returns the .info file if the centre has stored one. The error matches
 // [io/fs.ErrNotExist] if there is no such version.
 type Sums func(ctx context.Context, mv module.Version) (zip, mod string, info []byte, err error)
+
+// beginPull begins the wait for the primary mirror, which may first have to fetch the version.
+func (g *Gate) beginPull(ctx context.Context, mv module.Version) *trace.Span {
+	source := trace.Upstream
+	if g.config.Private.IsFromGit(mv.Path) {
+		source = trace.Git
+	}
+	return trace.BeginPull(ctx, source)
+}
 
 // ingestSigned ingests a new private version at a site whose upstream is a centre, using the hashes
 // that the centre has signed. Each artifact is fetched and checked separately, as for a public
@@ -23,7 +33,9 @@ type Sums func(ctx context.Context, mv module.Version) (zip, mod string, info []
 // clients may read the other artifacts.
 func (g *Gate) ingestSigned(ctx context.Context, mv module.Version, k artifact.Kind,
 	o Options) (man artifact.Manifest, data []byte, err error) {
+	pulling := g.beginPull(ctx, mv)
 	zipSum, modSum, info, err := g.config.Sums(ctx, mv)
+	pulling.End()
 	if err != nil {
 		return man, nil, retry.ExplainTimeout(ctx, g.log, "the primary mirror", err)
 	}

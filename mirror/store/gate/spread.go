@@ -22,8 +22,9 @@ type peerTransfer struct {
 	body      *os.File
 	ctx       context.Context // has the transfer's progress
 	cancel    context.CancelCauseFunc
-	detach    func() bool // lets the transfer outlive its fetch
-	adopted   atomic.Bool // set by the [Gate.Publish] that continues a detached transfer
+	detach    func() bool    // lets the transfer outlive its fetch
+	adopted   atomic.Bool    // set by the [Gate.Publish] that continues a detached transfer
+	overlap   *trace.Overlap // with this node's check and storage of the blob
 
 	done chan struct{} // nil before the first wait; closed when acks and err are final
 	acks []artifact.Ack
@@ -31,8 +32,11 @@ type peerTransfer struct {
 }
 
 func (in *intake) beginTransfer(ctx context.Context, ref artifact.Ref, body *os.File) {
+	copyCtx, copySteps := trace.Branch(ctx)
+	trace.Begin(copyCtx, trace.Copy) // the only step of this branch
+	t := &peerTransfer{body: body, overlap: trace.BeginOverlap(ctx, copySteps)}
+
 	ctx, _ = trace.Branch(ctx) // awaitAcks records the wait for the transfer
-	t := &peerTransfer{body: body}
 	t.ctx, t.cancel = context.WithCancelCause(stall.Track(stall.HideBudgets(context.WithoutCancel(ctx))))
 	t.detach = context.AfterFunc(ctx, func() { t.cancel(nil) })
 	t.spreading = in.gate.config.Spreader.Spread(t.ctx, in.man, in.kind, ref, body)
@@ -107,6 +111,10 @@ func (in *intake) endSpread() {
 	}
 }
 
+// notableWait is the wait for acks from which the copy counts as slower than this node's own work.
+// Collecting the acks of a finished copy also takes a moment.
+const notableWait = 500 * time.Millisecond
+
 // awaitAcks waits until enough peers have acknowledged their copy of the blob. An error matches
 // artifact.ErrNoQuorum, unless the peers rejected the blob or ctx was canceled. After an error, the
 // blob stays in the store for the next attempt.
@@ -116,7 +124,9 @@ func (in *intake) awaitAcks(ctx context.Context) ([]artifact.Ack, error) {
 	}
 
 	defer trace.Begin(ctx, trace.Copy).End()
+	began := time.Now()
 	acks, err := in.awaitTransfer(ctx)
+	in.transfer.overlap.End(time.Since(began) >= notableWait)
 	if !errors.Is(err, errStillCopying) {
 		in.endSpread()
 	}
