@@ -45,6 +45,8 @@ func TestPaths(t *testing.T) {
 		"/sumdb/sum.example/go/lookup/example.com/m@v1.0.0": "/sumdb/sum.example/go/lookup/example.com/m@v1.0.0 example.com/m v1.0.0",
 		"/src/example.com/M@v1.0.0/a.go":                    "/src/example.com/M@v1.0.0/a.go example.com/M v1.0.0",
 
+		"/src/example.com/m@v%C2%9B/%E2%80%AE": "/src/example.com/m@v?/? example.com/m v?",
+
 		"/old.example/m/sub/@v/list":                               private,
 		"/corp.example/pay/@v/list":                                private,
 		"//%63orp.example//pay/@v/main.info":                       private,

@@ -11,6 +11,7 @@ import (
 
 	"modmirror/mirror"
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/printable"
 	"modmirror/mirror/base/report/trace"
 )
 
@@ -95,7 +96,7 @@ func (c *Config) redact(ln *line) {
 		c.isInUnlisted(mv.Path)):
 		ln.Path, ln.Module = privateName, privateName
 	default:
-		ln.Module, ln.Version = mv.Path, mv.Version
+		ln.Path, ln.Module, ln.Version = printable.Text(ln.Path), mv.Path, printable.Text(mv.Version)
 	}
 }
 
