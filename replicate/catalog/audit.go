@@ -16,7 +16,7 @@ import (
 // with who performed it and why.
 type Audit struct {
 	// Number is the entry's position in the audit log, starting at 1. It is 0 until the entry is
-	// stored. Entries are never renumbered.
+	// stored. Entries are never renumbered. A restore or a recovery leaves a gap.
 	Number int64     `json:"number"`
 	Time   time.Time `json:"time"`   // according to the cluster time
 	Actor  string    `json:"actor"`  // such as root@host1

@@ -222,6 +222,9 @@ func TestAuditMigration(t *testing.T) {
 			}
 			want := append(m.searchAudits(AuditFilter{}), last)
 			want[len(want)-1].Number = int64(len(want))
+			if isNewCluster := slices.Contains(tt.ancestors, "C"); isNewCluster {
+				want[len(want)-1].Number = last.Time.UnixMilli() + 1
+			}
 
 			tt.change(m)
 

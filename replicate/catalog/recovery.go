@@ -151,6 +151,9 @@ func (tx Tx) Recover(r Recovery) error {
 	if err := tx.setSuccessorLevel(); err != nil {
 		return err
 	}
+	if err := tx.skipAuditNumbers(r.Audit.Time); err != nil {
+		return err
+	}
 	if _, err := tx.applyAudit(r.Audit); err != nil {
 		return err
 	}
@@ -163,6 +166,19 @@ func (tx Tx) Recover(r Recovery) error {
 		tx.setMembers(former.index, soleVoter(r.Self.ID, r.Self.Address)),
 		tx.setApplied(former.index, r.Term),
 	)
+}
+
+// skipAuditNumbers starts the audit numbers of a restored or recovered cluster above those of the
+// history that it leaves, or an export would skip the new entries. That history's last number is
+// unknown. But no cluster adds 1000 entries a second for long, so the Unix time in milliseconds is
+// higher.
+func (tx Tx) skipAuditNumbers(now time.Time) error {
+	s := auditLog{tx.rows}
+	last, unknown, err := s.ends()
+	if err != nil {
+		return err
+	}
+	return s.putPair([]byte{indexEnds}, max(last, now.UnixMilli()), unknown)
 }
 
 // soleVoter returns the encoded Raft configuration of a cluster with one member.
@@ -209,6 +225,9 @@ func Refound(path, node, cluster string, audit []Audit) (index, term uint64, err
 		}
 
 		for _, a := range audit {
+			if err := tx.skipAuditNumbers(a.Time); err != nil {
+				return err
+			}
 			if r, err := tx.applyAudit(a); err != nil || r.Err != nil {
 				return errors.Join(err, r.Err)
 			}

@@ -18,8 +18,42 @@ func (o operator) audit(r api.Request, q api.AuditQuery) ([]catalog.Audit, error
 		return nil, artifact.BadRequest("%v", err)
 	}
 
+	if err := o.checkAuditCursor(r.Context(), filter.After); err != nil {
+		return nil, err
+	}
+
 	page, err := o.n.replica.Catalog.SearchAudits(r.Context(), filter)
 	return append([]catalog.Audit{}, page...), err // not nil, so that JSON shows []
+}
+
+// checkAuditCursor fails for a number that this cluster has not reached. It comes from another
+// history, such as a restore that was given up, and an export would skip all entries below it.
+func (o operator) checkAuditCursor(ctx context.Context, after int64) error {
+	summary, err := o.n.replica.Catalog.AuditSummary(ctx)
+	if err != nil {
+		return err
+	}
+	if after <= summary.Last {
+		return nil
+	}
+
+	// The client may have got that number from a node that is ahead of this one.
+	const catchUpTimeout = 5 * time.Second
+	syncCtx, cancel := context.WithTimeout(ctx, catchUpTimeout)
+	defer cancel()
+	if err := o.n.cluster.Raft.Sync(syncCtx); err != nil {
+		return fmt.Errorf("this node does not have audit entry %d, and cannot catch up (%v); try another node: %w",
+			after, err, artifact.ErrUnavailable)
+	}
+
+	if summary, err = o.n.replica.Catalog.AuditSummary(ctx); err != nil {
+		return err
+	}
+	if after > summary.Last {
+		return artifact.BadRequest("the audit log ends at entry %d, so entry %d belongs to another history; "+
+			"start the export again with 0", summary.Last, after)
+	}
+	return nil
 }
 
 // runAuditExpiry deletes expired audit entries every hour, until ctx is done.

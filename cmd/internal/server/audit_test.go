@@ -34,7 +34,7 @@ func TestAuditPageAndAPIFilterAndPage(t *testing.T) {
 			{page + "&until=1d", []string{"No entry"}, nil},
 			{"/v1/audit?after=7&limit=2", []string{`"number": 8,`, "(9)"}, []string{"(7)", "(10)"}},
 			{"/v1/audit?action=token&since=1d", []string{"token add"}, []string{"remove"}},
-			{"/v1/audit?after=9223372036854775807", []string{"[]"}, nil},
+			{"/v1/audit?after=111", []string{"[]"}, nil},
 		} {
 			body := boss.want(200, "GET "+tt.path, "", tt.has...)
 			for _, text := range tt.lacks {
@@ -44,7 +44,7 @@ func TestAuditPageAndAPIFilterAndPage(t *testing.T) {
 			}
 		}
 
-		for _, query := range []string{"after=-1", "before=x", "limit=1001", "since=yesterday", "since=1d&until=2d"} {
+		for _, query := range []string{"after=-1", "after=9223372036854775807", "before=x", "limit=1001", "since=yesterday", "since=1d&until=2d"} {
 			boss.want(400, "GET /v1/audit?"+query, "")
 		}
 		boss.want(400, "GET /admin/audit?since=soon", "", "want a date", `value="soon"`)
