@@ -56,7 +56,7 @@ func (d *dashboard) Tiles() []tile {
 		requests.Note = formatCount(float64(failed)) + " failed"
 	}
 	served := tile{Name: "Served", Value: disk.Size(d.Sum.Served), Note: disk.Size(d.Sum.Fetched) + " fetched"}
-	if len(d.Absent) > 0 {
+	if len(d.Absent) > 0 || d.Crashed {
 		requests.Value, served.Value = "≥ "+requests.Value, "≥ "+served.Value
 	}
 

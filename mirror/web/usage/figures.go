@@ -23,6 +23,8 @@ type Figures struct {
 	Sum    mirror.Counts
 	Stored *Totals  // nil until the catalog has been counted
 	Absent []Absent // the peers whose figures are missing or old
+	// Crashed means that a node crashed during the period, and lost its last counts.
+	Crashed bool
 
 	Backups Backups
 	Sources []SourceState
@@ -178,6 +180,8 @@ func (f *Figures) addPoints(points map[int64]Point, through time.Time) {
 		step.Add(counts)
 		f.Sum.Add(counts)
 		step.Known = true
+		step.Partial = step.Partial || p.Crashed
+		f.Crashed = f.Crashed || p.Crashed
 		step.Stored = cmp.Or(step.Stored, p.Stored.totals(f.Scope)) // all nodes have the same catalog
 	}
 }

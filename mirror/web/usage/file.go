@@ -29,6 +29,8 @@ type saved struct {
 	Backups Backups `json:"backups"`
 	// BucketIsTrue is false in the files of releases that took each election for a backup.
 	BucketIsTrue bool `json:"bucketIsTrue"`
+	// Running is when the file was saved, or zero if the node saved it as it stopped.
+	Running time.Time `json:"running,omitzero"`
 }
 
 func (m *Monitor) load() error {
@@ -58,6 +60,13 @@ func (m *Monitor) load() error {
 	if !s.BucketIsTrue {
 		m.own.Backups.Bucket = time.Time{}
 	}
+
+	if !s.Running.IsZero() {
+		// The node crashed before its next save. The steps between these two have no points.
+		lost := min(time.Since(s.Running), saveEvery)
+		m.own.History.Add(Point{At: s.Running, Crashed: true})
+		m.own.History.Add(Point{At: s.Running.Add(lost), Crashed: true})
+	}
 	return nil
 }
 
@@ -77,6 +86,9 @@ func (m *Monitor) save() error {
 	m.mu.Lock()
 	s := saved{Format: fileFormat, History: History{}, Backups: m.own.Backups, BucketIsTrue: true}
 	s.History.update(m.own.History, time.Time{})
+	if !m.stopped {
+		s.Running = time.Now().UTC().Truncate(time.Second)
+	}
 	m.mu.Unlock()
 
 	result := make(chan error, 1)

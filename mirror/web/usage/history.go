@@ -31,6 +31,7 @@ var (
 type Point struct {
 	Public  mirror.Counts `json:"public,omitzero"`
 	Private mirror.Counts `json:"private,omitzero"`
+	Crashed bool          `json:"crashed,omitzero"` // a crash may have lost some of the counts
 
 	At     time.Time `json:"at"`               // when the gauges were read
 	Stored *Stock    `json:"stored,omitempty"` // nil until the catalog has been counted
@@ -48,6 +49,7 @@ func (h History) Add(sample Point) {
 		old, sum := h[period.Name][start], sample
 		sum.Public.Add(old.Public)
 		sum.Private.Add(old.Private)
+		sum.Crashed = sum.Crashed || old.Crashed
 		sum.Stored = cmp.Or(sum.Stored, old.Stored)
 		h.put(period, start, sum, sample.At)
 	}

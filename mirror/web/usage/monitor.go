@@ -11,7 +11,8 @@
 // Promises:
 //
 //   - The history has a fixed number of points, and its file stays below 1 MB.
-//   - A crash loses five minutes of history. A damaged or newer file counts as absent.
+//   - A crash loses five minutes of history, which are then marked. A damaged or newer file counts
+//     as absent.
 //   - A viewer waits 40 ms at most, and never for a peer that is known to be unreachable.
 //   - Missing data is marked as missing. It never counts as zero.
 //   - A scan of the catalog or the ledger runs only after a change. A large one is followed by a long pause.
@@ -72,10 +73,11 @@ type Monitor struct {
 
 	position int64 // the catalog's position before the last count; only that job uses it
 
-	mu    sync.Mutex // guards the fields below
-	own   Report
-	stock *Stock
-	peers map[string]*peerState // by ID
+	mu      sync.Mutex // guards the fields below
+	own     Report
+	stock   *Stock
+	peers   map[string]*peerState // by ID
+	stopped bool                  // Run has taken its last sample
 
 	catalogScan, ledgerScan, edgeSearch job
 }
@@ -100,6 +102,7 @@ func Open(c Config) *Monitor {
 // Run keeps the figures current until ctx is done, and then saves them.
 func (m *Monitor) Run(ctx context.Context) {
 	m.start(&m.catalogScan, m.count)
+	m.saveOrLog() // so that the next start can tell a crash from a stop
 
 	for elapsed := sampleEvery; task.Sleep(ctx, untilSample(time.Now())); elapsed += sampleEvery {
 		m.sample()
@@ -112,6 +115,9 @@ func (m *Monitor) Run(ctx context.Context) {
 	}
 
 	m.sample()
+	m.mu.Lock()
+	m.stopped = true
+	m.mu.Unlock()
 	m.saveOrLog()
 }
 
