@@ -43,8 +43,15 @@ type dependents struct {
 
 type dependent struct {
 	index.Dependent
-	Behind  bool                `json:"behind"`
+	Behind bool `json:"behind"`
+	// Refused means that clients may not download the required version.
+	Refused bool                `json:"refused,omitempty"`
 	Earlier []index.Requirement `json:"earlier,omitempty"`
+}
+
+// IsPlaceholder reports whether the required version is one that only stands in for a replace line.
+func (d dependent) IsPlaceholder() bool {
+	return module.IsZeroPseudoVersion(d.Requires) || d.Requires == "v0.0.0"
 }
 
 type clients struct {
@@ -107,13 +114,14 @@ func (p *searchHandler) findDependents(r *http.Request, data *dependents) error 
 	found := p.config.Index.Dependents(indexReader{p.config.Stored, r}, data.Module, data.Only)
 	if found.Unread > 0 {
 		data.Incomplete = append(data.Incomplete, "The requirements of "+units.Count(found.Unread, "stored version")+
-			" are unknown. Their go.mod files have not reached this node, or exceed a limit of the index.")
+			" are unknown. Their go.mod files are not on this node, or exceed a limit of the index.")
 	}
 
 	total := 0
 	for d := range found.All() {
-		behind := d.IsCurrent() && d.Requires != data.Latest && semver.Compare(d.Requires, data.Latest) < 0
-		if behind {
+		row := dependent{Dependent: d}
+		row.Behind = d.IsCurrent() && !row.IsPlaceholder() && semver.Compare(d.Requires, data.Latest) < 0
+		if row.Behind {
 			data.Behind++
 		}
 		if d.Private {
@@ -121,7 +129,11 @@ func (p *searchHandler) findDependents(r *http.Request, data *dependents) error 
 		}
 		isOnPage := total/dependentsPerPage == page-1
 		if isOnPage {
-			data.List = append(data.List, dependent{Dependent: d, Behind: behind, Earlier: found.Earlier(d)})
+			// Without a status, the version is not the latest, so it is not shown as up to date.
+			status, err := p.config.Stored.Status(r, module.Version{Path: data.Module, Version: d.Requires})
+			row.Refused = err == nil && status.Refusal != nil
+			row.Earlier = found.Earlier(d)
+			data.List = append(data.List, row)
 		}
 		total++
 	}

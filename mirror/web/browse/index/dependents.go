@@ -3,6 +3,7 @@ package index
 import (
 	"cmp"
 	"iter"
+	"maps"
 	"slices"
 
 	"golang.org/x/mod/semver"
@@ -30,7 +31,7 @@ type Dependent struct {
 
 // Dependents are the modules that require one module.
 type Dependents struct {
-	// Unread counts the versions whose go.mod has not arrived on this node, or exceeds a limit.
+	// Unread counts the versions whose go.mod is not on this node, or exceeds a limit.
 	Unread int
 
 	reader   Reader
@@ -84,7 +85,7 @@ func (x *Index) Dependents(r Reader, path, onlyVersion string) *Dependents {
 		d.edges = list.edges
 	}
 	entries := s.byPathLocked()
-	unindexedVersions := slices.Clone(s.skipped)
+	unindexedVersions := slices.AppendSeq(slices.Clone(s.skipped), maps.Keys(s.onlyZip))
 	for _, m := range s.missingGoMods {
 		unindexedVersions = append(unindexedVersions, s.versions[m.id])
 	}

@@ -135,6 +135,11 @@ func (x *Index) add(ctx context.Context, s *state, man artifact.Manifest) {
 	if hasZip || hadZip || mayOutdateNames {
 		s.pending[v.entry]++
 	}
+	if hasZip && man.Mod.IsZero() {
+		s.onlyZip[v] = true
+	} else {
+		delete(s.onlyZip, v)
+	}
 	if hasZip && !hadZip && !private {
 		v.entry.zips.Add(1)
 		s.publicZipBytes += man.Zip.Size
@@ -206,6 +211,7 @@ func (s *state) addVersion(mv module.Version, goMod uint64) *version {
 
 	if old != nil {
 		old.gone.Store(true)
+		delete(s.onlyZip, old)
 	}
 	if newest := e.newest.Load(); !v.gone.Load() && (newest == nil || newestFirst(v, newest) <= 0) {
 		e.newest.Store(v)

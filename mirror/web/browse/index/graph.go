@@ -22,8 +22,9 @@ type graph struct {
 	votes       map[*entry]vote // each private module's requirements, used to rank search results
 
 	publicBytes, privateBytes int
-	missingGoMods             []missingGoMod // go.mod files that have not reached this node yet
-	skipped                   []*version     // versions whose go.mod exceeds a limit
+	missingGoMods             []missingGoMod    // go.mod files that have not reached this node yet
+	onlyZip                   map[*version]bool // the versions whose zip is stored without their go.mod
+	skipped                   []*version        // versions whose go.mod exceeds a limit
 }
 
 // edge is one require line in a go.mod.

@@ -214,6 +214,7 @@ func newState(privateEpoch uint64) *state {
 			requirers:   map[string]*requirers{},
 			requiredIDs: map[string]uint32{},
 			votes:       map[*entry]vote{},
+			onlyZip:     map[*version]bool{},
 		},
 		zipState: zipState{
 			pending:     map[*entry]int{},

@@ -1,0 +1,52 @@
+package pages
+
+import (
+	"strings"
+	"testing"
+
+	"modmirror/mirror/artifact"
+)
+
+func TestOnlyADependentOfTheLatestAllowedVersionIsUpToDate(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct{ requires, want string }{
+		"the latest version":      {"v1.1.0", ">up to date<"},
+		"a newer refused version": {"v1.2.0", ">refused<"},
+		"an old refused version":  {"v1.0.0", ">refused<"},
+		"a version not stored":    {"v1.3.0", ">ahead of v1.1.0<"},
+		"a replaced version":      {"v0.0.0-00010101000000-000000000000", "Behind v1.1.0: 0."},
+	} {
+		t.Run(name, func(t *testing.T) {
+			n := newNode(t)
+			n.add("a.org/lib@v1.0.0").Refusal = &artifact.PolicyError{}
+			n.add("a.org/lib@v1.1.0")
+			n.add("a.org/lib@v1.2.0").Refusal = &artifact.PolicyError{}
+			n.add("a.org/app@v1.0.0", "go.mod", "require a.org/lib "+c.requires)
+
+			page := n.ask("", "/dependents/a.org/lib").Body.String()
+			if !strings.Contains(page, c.want) || strings.Contains(page, "up to date") != (c.requires == "v1.1.0") {
+				t.Errorf("want the state %q:\n%s", c.want, page)
+			}
+		})
+	}
+}
+
+func TestDependentsAreIncompleteWhileAZipLacksItsGoMod(t *testing.T) {
+	t.Parallel()
+	const url = "/dependents/a.org/lib?"
+	n := newNode(t)
+	for _, app := range []string{"a.org/app@v1.0.0", corp + "app@v1.0.0"} {
+		n.add(app, "go.mod", "require a.org/lib v1.0.0")
+		n.changes[len(n.changes)-1].Manifest.Mod = artifact.Ref{}
+	}
+
+	got := askJSON[dependents](n, "", url).Incomplete
+	if len(got) != 1 || !strings.Contains(got[0], "of 1 stored version") {
+		t.Errorf("incomplete = %q, want a note on the public version", got)
+	}
+
+	n.add("a.org/app@v1.0.0", "go.mod", "require a.org/lib v1.0.0")
+	if got := askJSON[dependents](n, "", url); len(got.List) != 1 || got.Incomplete != nil {
+		t.Errorf("with the go.mod: got %v, incomplete %q, want one dependent", got.List, got.Incomplete)
+	}
+}
