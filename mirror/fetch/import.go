@@ -14,6 +14,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk"
 	"modmirror/mirror/base/task"
+	"modmirror/mirror/guard"
 	"modmirror/mirror/store/gate"
 )
 
@@ -231,11 +232,34 @@ func (im *Importer) checkUpload(ctx context.Context, u Upload) (artifact.Manifes
 	if err != nil {
 		return current, err
 	}
-	if c.Resolver.IsOffline() && current.Record.IsZero() && !im.IsServed(mv.Path) {
-		return current, fmt.Errorf("a mirror with --offline cannot verify a new public version; "+
-			"start it without that flag, or import a file from modmirror export: %w", artifact.ErrPolicy)
+	if err := im.checkVerifiable(current); err != nil {
+		return current, err
 	}
 	return current, c.Guard.MayStore(ctx, current, artifact.Zip)
+}
+
+// checkVerifiable returns an error if the version needs a record that this mirror cannot look up.
+func (im *Importer) checkVerifiable(current artifact.Manifest) error {
+	if im.fetcher.config.Resolver.IsOffline() && current.Record.IsZero() && !im.IsServed(current.Module.Path) {
+		return fmt.Errorf("a mirror with --offline cannot verify a new public version; "+
+			"start it without that flag, or import a file from modmirror export: %w", artifact.ErrPolicy)
+	}
+	return nil
+}
+
+// CheckPublic returns the refusal that the import of a public version would get, as far as this
+// node knows without contacting another host. The manifest comes from [Importer.Stored]. If a
+// cooldown may apply, the error is [guard.ErrAgeUnknown].
+func (im *Importer) CheckPublic(ctx context.Context, current artifact.Manifest) error {
+	if err := im.checkVerifiable(current); err != nil {
+		return err
+	}
+	if !current.Zip.IsZero() {
+		return nil // the policy applies only to new zips
+	}
+
+	mv := current.Module
+	return im.fetcher.config.Guard.Check(ctx, mv.Path, guard.Alias{}, guard.Question{Version: mv.Version, Zip: true})
 }
 
 // runInSlot waits for a free import slot and calls work. It cancels the work if the caller's

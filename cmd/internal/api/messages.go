@@ -284,6 +284,8 @@ type ImportState struct {
 	// of the version.
 	ModSum string `json:"modSum"`
 	ZipSum string `json:"zipSum"`
+	// Refusal says why the mirror would refuse a public version that does not come from a bundle.
+	Refusal string `json:"refusal,omitempty"`
 }
 
 // VersionQuery selects a module version.

@@ -50,14 +50,24 @@ func (s *Server) State(r api.Request, q api.VersionQuery) (api.ImportState, erro
 func (s *Server) state(ctx context.Context, mv module.Version) (api.ImportState, error) {
 	man, err := s.mirror.Stored(ctx, mv)
 	has := func(k artifact.Kind) bool { return !man.Ref(k).IsZero() && !s.mirror.Lacks(ctx, man, k) }
-	return api.ImportState{
+	state := api.ImportState{
 		Private: s.mirror.IsServed(man.Module.Path),
 		Info:    !man.Info.IsZero(),
 		Mod:     has(artifact.Mod),
 		Zip:     has(artifact.Zip),
 		ModSum:  man.ModSum,
 		ZipSum:  man.ZipSum,
-	}, err
+	}
+	if err != nil {
+		return state, err
+	}
+
+	if !state.Private {
+		if err := s.mirror.CheckPublic(ctx, man); IsRefused(err) {
+			state.Refusal = err.Error()
+		}
+	}
+	return state, nil
 }
 
 // Prepare looks up a version in the checksum database before its files are uploaded.

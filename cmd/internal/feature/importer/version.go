@@ -64,6 +64,9 @@ func (r *run) importPublic(ctx context.Context, v source.Version, state api.Impo
 
 	var upload versionFiles
 	if v.Mod || v.Zip {
+		if r.DryRun && state.Refusal != "" {
+			return outcome{}, artifact.Rejected("%s", state.Refusal)
+		}
 		if r.DryRun {
 			return outcome{imported: true, noZip: !v.Zip && !state.Zip}, nil
 		}
