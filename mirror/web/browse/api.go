@@ -1,6 +1,7 @@
 package browse
 
 import (
+	"bytes"
 	"cmp"
 	"go/ast"
 	"go/doc"
@@ -19,6 +20,7 @@ const (
 	maxSymbols = 100_000
 	maxDecl    = 1000 // maximum length of a one-line declaration, in bytes
 
+	minImportBytes = 4 << 10
 	maxImportBytes = 2 << 20 // how many bytes of a file are searched for imports
 	maxImportPath  = 500     // longer import paths are truncated
 )
@@ -28,9 +30,6 @@ type API struct {
 	Package
 	Symbols  []Symbol // sorted by name; empty for package main
 	Problems []string // messages for the user about anything that was omitted
-	Unparsed bool     // whether a file has a syntax error, or the syntax of a newer Go
-
-	withShapes bool // whether to compute Symbol.Shape
 }
 
 // Symbol is an exported name.
@@ -38,28 +37,17 @@ type Symbol struct {
 	Name string // such as "Client.Do"; doubles as the anchor in the documentation
 	Kind string // const, var, func, type, method or field
 	Decl string // the declaration on one line, without comments or members (which are separate symbols)
-
-	// Shape is a fingerprint of the declaration that ignores differences invisible to callers, such
-	// as parameter names. Only [Exports.API] sets it. It is empty for a constant whose value could
-	// not be computed.
-	Shape string
 }
 
 // API returns the exported names of the package in dir. It parses the package on each call. The
 // error matches [fs.ErrNotExist] if dir has no package.
-func (m *Module) API(dir string) (*API, error) { return m.readAPI(dir, nil) }
-
-// readAPI implements API. If exports is not nil, it also adds the package's constants to exports.
-func (m *Module) readAPI(dir string, exports *Exports) (api *API, err error) {
+func (m *Module) API(dir string) (api *API, err error) {
 	defer recoverAs(&err)
-	defer m.lockIfLarge(dir)()
+	defer m.LockIfLarge(dir)()
 
 	p, err := m.parse(dir, defaultGOOS)
 	if err != nil {
 		return nil, err
-	}
-	if exports != nil {
-		exports.addScope(p)
 	}
 
 	d, err := p.exportedDocs(nil)
@@ -67,8 +55,7 @@ func (m *Module) readAPI(dir string, exports *Exports) (api *API, err error) {
 		return nil, err
 	}
 
-	api = &API{Package: p.Package, Problems: p.problems, withShapes: exports != nil}
-	api.Unparsed = len(p.invalidSources) > 0
+	api = &API{Package: p.Package, Problems: p.problems}
 	api.Synopsis = synopsis(d.Doc)
 	if p.Name == "main" {
 		return api, nil
@@ -79,7 +66,7 @@ func (m *Module) readAPI(dir string, exports *Exports) (api *API, err error) {
 		api.addType(t.Decl.Specs[0].(*ast.TypeSpec))
 		api.addValuesAndFuncs(slices.Concat(t.Consts, t.Vars), t.Funcs)
 		for _, f := range t.Methods {
-			api.add(t.Name+"."+f.Name, "method", oneLine(f.Decl), func() string { return funcShape(f.Decl) })
+			api.add(t.Name+"."+f.Name, "method", oneLine(f.Decl))
 		}
 	}
 
@@ -87,19 +74,13 @@ func (m *Module) readAPI(dir string, exports *Exports) (api *API, err error) {
 	return api, nil
 }
 
-// add adds a symbol, unless it is unexported or the API already has maxSymbols. It calls shape only
-// if a.withShapes is set. The Shape of a constant is set later, by [Exports.API].
-func (a *API) add(name, kind, decl string, shape func() string) {
+// add adds a symbol, unless it is unexported or the API already has maxSymbols.
+func (a *API) add(name, kind, decl string) {
 	if !token.IsExported(name[strings.IndexByte(name, '.')+1:]) || len(a.Symbols) == maxSymbols {
 		return
 	}
 
-	s := Symbol{Name: name, Kind: kind, Decl: decl}
-	if a.withShapes && kind != "const" {
-		s.Shape = kind + shape()
-	}
-
-	a.Symbols = append(a.Symbols, s)
+	a.Symbols = append(a.Symbols, Symbol{Name: name, Kind: kind, Decl: decl})
 	if len(a.Symbols) == maxSymbols {
 		a.Problems = append(a.Problems, "The package has too many exported names. Some are left out.")
 	}
@@ -118,21 +99,18 @@ func (a *API) addValuesAndFuncs(values []*doc.Value, funcs []*doc.Func) {
 				typ = ""
 			}
 
-			typeShape := typeParams(nil).lazyShape(spec.Type)
 			for i, name := range spec.Names {
 				decl := kind + " " + name.Name + typ
-				shape := typeShape
 				if i < len(spec.Values) && (kind == "const" || typ == "") {
 					decl += " = " + oneLine(spec.Values[i])
-					shape = func() string { return valueShape(spec.Values[i]) }
 				}
-				a.add(name.Name, kind, decl, shape)
+				a.add(name.Name, kind, decl)
 			}
 		}
 	}
 
 	for _, f := range funcs {
-		a.add(f.Name, "func", oneLine(f.Decl), func() string { return funcShape(f.Decl) })
+		a.add(f.Name, "func", oneLine(f.Decl))
 	}
 }
 
@@ -152,18 +130,15 @@ func (a *API) addType(spec *ast.TypeSpec) {
 		}
 	}
 
-	params := typeParamsOf(spec.TypeParams)
-	a.add(spec.Name.Name, "type", "type "+oneLine(&head), params.lazyShape(&head))
+	a.add(spec.Name.Name, "type", "type "+oneLine(&head))
 
 	for _, f := range members(spec) {
 		typ := oneLine(f.Type)
-		shape := params.lazyShape(f.Type)
 		for _, name := range f.Names {
-			a.add(spec.Name.Name+"."+name.Name, memberKind, spec.Name.Name+"."+name.Name+" "+typ, shape)
+			a.add(spec.Name.Name+"."+name.Name, memberKind, spec.Name.Name+"."+name.Name+" "+typ)
 		}
 		if name := embeddedName(f); name != nil && memberKind == "field" {
-			a.add(spec.Name.Name+"."+name.Name, memberKind, spec.Name.Name+" embeds "+typ,
-				func() string { return "embedded" + shape() })
+			a.add(spec.Name.Name+"."+name.Name, memberKind, spec.Name.Name+" embeds "+typ)
 		}
 	}
 }
@@ -231,11 +206,11 @@ func (m *Module) Imports(dir string) (imports []string, complete bool, err error
 	left := int64(maxGoBytes)
 	complete = true
 
-	for _, f := range m.goFiles(dir) {
+	for _, f := range m.GoFiles(dir) {
 		// Imports are at the top of a file, so read a small prefix first, and a longer one only if
 		// the imports extend beyond it.
 		done := false
-		for limit := int64(maxHead); !done && limit <= min(left, maxImportBytes); limit *= 8 {
+		for limit := int64(minImportBytes); !done && limit <= min(left, maxImportBytes); limit *= 8 {
 			src, err := m.Head(f, limit)
 			if err != nil {
 				return nil, false, err
@@ -252,6 +227,10 @@ func (m *Module) Imports(dir string) (imports []string, complete bool, err error
 // scanImports adds the imports of src to seen, and reports whether it found all imports of the
 // file. If wholeFile is false, src is only the start of the file.
 func scanImports(src []byte, wholeFile bool, seen map[string]bool) bool {
+	if !wholeFile {
+		src = src[:bytes.LastIndexByte(src, '\n')+1] // half a name could look like a keyword
+	}
+
 	var s scanner.Scanner
 	s.Init(token.NewFileSet().AddFile("", -1, len(src)), src, nil, 0)
 

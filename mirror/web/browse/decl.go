@@ -135,8 +135,17 @@ func (r *renderer) linkTargets(decl ast.Decl) (idents []*ast.Ident, targets map[
 	targets = map[*ast.Ident]target{}
 	imports := r.imports[r.fileName(decl)]
 
-	params := typeParams{}
-	declare := func(list *ast.FieldList) { maps.Copy(params, typeParamsOf(list)) }
+	params := map[string]bool{} // the names of the type parameters
+	declare := func(list *ast.FieldList) {
+		if list == nil {
+			return
+		}
+		for _, f := range list.List {
+			for _, name := range f.Names {
+				params[name.Name] = true
+			}
+		}
+	}
 	noLink := func(id *ast.Ident) { targets[id] = target{} }
 
 	ast.Inspect(decl, func(n ast.Node) bool {
@@ -164,7 +173,7 @@ func (r *renderer) linkTargets(decl ast.Decl) (idents []*ast.Ident, targets map[
 			}
 		case *ast.Ident:
 			idents = append(idents, n)
-			if _, known := targets[n]; !known && r.names[n.Name] && params[n.Name] == "" {
+			if _, known := targets[n]; !known && r.names[n.Name] && !params[n.Name] {
 				targets[n] = target{name: n.Name}
 			}
 		}

@@ -42,7 +42,7 @@ func (m *Module) Docs(dir, goos string) (*Docs, error) {
 
 // renderDocs implements Docs without the cache. It also returns the result's size in bytes.
 func (m *Module) renderDocs(dir, goos string) (*Docs, int, error) {
-	defer m.lockIfLarge(dir)()
+	defer m.LockIfLarge(dir)()
 
 	p, err := m.parse(dir, goos)
 	if err != nil {
@@ -78,7 +78,7 @@ func (m *Module) renderDocs(dir, goos string) (*Docs, int, error) {
 
 	// Estimate the memory that the result takes in the cache.
 	size := r.Cap() + r.outline.Cap() + 100*len(docs.Linked)
-	for _, f := range m.goFiles(dir) {
+	for _, f := range m.GoFiles(dir) {
 		if len(docs.Files) < maxGoFiles {
 			docs.Files = append(docs.Files, strings.Clone(path.Base(f.Name)))
 			size += 32 + len(f.Name)

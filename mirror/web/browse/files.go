@@ -3,7 +3,7 @@ package browse
 import (
 	"archive/zip"
 	"bufio"
-	"compress/flate"
+	"bytes"
 	"errors"
 	"fmt"
 	"hash/crc32"
@@ -15,6 +15,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/klauspost/compress/flate"
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
@@ -209,6 +210,29 @@ func (m *Module) Reader(f File) io.ReadCloser {
 	in.buffer.Reset(packed)
 	_ = in.Reader.(flate.Resetter).Reset(in.buffer, nil) // never fails
 	return in
+}
+
+// HasSameData reports whether f, and the file g of another module, have the same compressed bytes.
+// They then have the same contents, which need not be inflated.
+func (m *Module) HasSameData(f File, other *Module, g File, buffer []byte) bool {
+	if f.deflated != g.deflated || f.compressedSize != g.compressedSize {
+		return false
+	}
+
+	half := int64(len(buffer) / 2)
+	for at := int64(0); at < f.compressedSize; at += half {
+		n := min(half, f.compressedSize-at)
+		a, b := buffer[:n], buffer[half:half+n]
+		_, errF := m.zip.ReadAt(a, f.offset+at)
+		_, errG := other.zip.ReadAt(b, g.offset+at)
+		if errors.Join(errF, errG) != nil {
+			return false // inflating the files reports the error
+		}
+		if !bytes.Equal(a, b) {
+			return false
+		}
+	}
+	return true
 }
 
 // inflater is a DEFLATE decompressor. Inflaters are pooled because each has 45 KB of tables, and

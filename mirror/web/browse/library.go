@@ -50,6 +50,9 @@ func (l *Library) Open(mv module.Version, ref artifact.Ref, r io.ReaderAt, turn 
 	return m, nil
 }
 
+// Key returns a string that identifies the zip of m, for use as a cache key.
+func (m *Module) Key() string { return m.key }
+
 // cached returns the result of compute for this zip and key. Concurrent callers share one call,
 // which runs on the first caller's goroutine. compute also returns the size of its result in bytes.
 func cached[T any](m *Module, key string, compute func() (T, int, error)) (T, error) {

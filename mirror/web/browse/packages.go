@@ -54,8 +54,8 @@ func dirOf(name string) string { return name[:max(strings.LastIndexByte(name, '/
 // isSourceIn reports whether f is a Go file directly in dir. The file must be in or below dir.
 func isSourceIn(dir string, f File) bool { return len(dirOf(f.Name)) == len(dir) && isSource(f.Name) }
 
-// goFiles returns the Go files in dir, except tests.
-func (m *Module) goFiles(dir string) (files []File) {
+// GoFiles returns the Go files in dir, except tests.
+func (m *Module) GoFiles(dir string) (files []File) {
 	for _, f := range m.Files(dir) {
 		if isSourceIn(dir, f) && !isTest(f.Name) {
 			files = append(files, f)

@@ -57,12 +57,15 @@ func (p *parsedPackage) addProblem(format string, args ...any) {
 	}
 }
 
-// lockIfLarge ensures that only one large package is parsed at a time. If the package in dir is
-// large, it blocks until no other is being parsed. The caller must call release afterward.
-func (m *Module) lockIfLarge(dir string) (release func()) {
+// LockIfLarge ensures that only one large package is parsed at a time. If the package in dir is
+// large, together with its other versions, it blocks until no other is being parsed. The caller must
+// call release afterward.
+func (m *Module) LockIfLarge(dir string, otherVersions ...*Module) (release func()) {
 	var size int64
-	for _, f := range m.goFiles(dir) {
-		size += f.Size
+	for _, version := range append(otherVersions, m) {
+		for _, f := range version.GoFiles(dir) {
+			size += f.Size
+		}
 	}
 	if size < largePackage {
 		return func() {}
@@ -81,7 +84,7 @@ func (m *Module) parse(dir, goos string) (*parsedPackage, error) {
 		invalidSources: map[string][]byte{},
 	}
 
-	files := m.goFiles(dir)
+	files := m.GoFiles(dir)
 	if len(files) == 0 {
 		return nil, fmt.Errorf("package %s: %w", p.Path, fs.ErrNotExist)
 	}

@@ -5,6 +5,7 @@ import (
 	"go/build"
 	"io"
 	"path"
+	"strings"
 )
 
 // Platform is a build target, such as linux/amd64.
@@ -65,4 +66,22 @@ func platformsOf(name string, header []byte) (set platformSet) {
 		}
 	}
 	return set
+}
+
+// platformInName returns the system and the architecture that a file's name restricts it to, such as
+// "linux" and "arm64" for zerrors_linux_arm64.go.
+func platformInName(name string) (terms []string) {
+	nowhere := build.Context{
+		OpenFile: func(string) (io.ReadCloser, error) { return io.NopCloser(strings.NewReader("package p")), nil },
+	}
+
+	base, _, _ := strings.Cut(path.Base(name), ".")
+	words := strings.Split(base, "_")[1:]
+	for i := len(words) - 1; i >= 0 && len(terms) < 2; i-- {
+		if ok, _ := nowhere.MatchFile("", "x_"+words[i]+".go"); ok {
+			break
+		}
+		terms = append(terms, words[i])
+	}
+	return terms
 }

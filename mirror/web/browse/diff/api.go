@@ -3,23 +3,31 @@ package diff
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
-	"io/fs"
 	"maps"
 	"slices"
 	"strings"
 	"sync"
 
+	"modmirror/mirror/base/printable"
 	"modmirror/mirror/base/units"
 	"modmirror/mirror/web/browse"
 )
+
+// A package's API is its exported declarations, and all hidden declarations that they depend on. A
+// declaration is hidden if it is unexported, or if its package is internal. For example, the methods
+// of impl.Client belong to the API of a package that declares "type Client = impl.Client".
+//
+// The comparison reads only syntax. Package go/types would need all required modules, and has no limit
+// on time or memory: forty constants that each double a string would exhaust the node's memory. Where
+// the syntax leaves a doubt, the report lists a change, or says that it is incomplete.
 
 const (
 	maxSymbols        = 3000 // maximum number of symbols listed in a report
 	maxPackageSymbols = 500
 	maxPackages       = 1000
 	maxProblems       = 10
+	maxInternalSize   = 64 << 20 // bytes of memory for the declarations of all internal packages
 )
 
 // Package describes how a package's exported API differs between the two versions.
@@ -33,147 +41,255 @@ type Package struct {
 	More    int      `json:"more,omitempty"` // number of symbols omitted from Symbols
 }
 
-// Symbol describes a change to an exported identifier, with its old and new declarations.
+// Symbol describes a change to an identifier, with its old and new declarations.
 type Symbol struct {
 	Name   string `json:"name"`
 	Change Change `json:"change"`
 	From   string `json:"from,omitempty"`
 	To     string `json:"to,omitempty"`
+	// Via is set for a hidden identifier. It is an exported name that depends on it.
+	Via  string `json:"via,omitempty"`
+	Note string `json:"note,omitempty"` // what the declarations do not show
 }
 
 // apiComparison holds the working state of [Report.compareAPI].
 type apiComparison struct {
 	*Report
-	from, to    *browse.Exports
-	symbolsLeft int // how many more symbols the report may list
+	from, to     *browse.Module
+	changedFiles map[string]bool
+	dirs         map[string]string // the directories of the old version's packages, by import path
+	upgraded     upgrades
+	// importers returns the directories that import each path in the old version.
+	importers func() map[string][]string
+
+	internal     map[string]*pkgComparison // by import path
+	internalSize int
+	symbolsLeft  int // how many more symbols the report may list
+	problems     map[string]bool
 }
 
-// compareAPI compares the APIs of the packages whose files differ. A constant can be defined in
-// terms of one in another package. So if a package's constants have changed, its importers are
-// compared too, even if their own files are unchanged.
-func (r *Report) compareAPI(ctx context.Context, from, to *browse.Module) error {
-	c := apiComparison{Report: r, from: from.Exports(ctx), to: to.Exports(ctx), symbolsLeft: maxSymbols}
-	importers := sync.OnceValue(func() map[string][]string { return importersIn(ctx, c.to) })
+// pkgComparison holds the changes of one package. It keeps only the old version: a client can notice
+// a hidden change only through declarations that it already used.
+type pkgComparison struct {
+	*pkgDecls
+	changes   map[node][]change
+	stillHere bool // the new version has the package
+}
 
-	queued := map[string]bool{}
-	for _, f := range r.Files {
-		if f.Change != Uncompared && browse.IsNonTestGo(f.Name) {
-			queued[dirOf(f.Name)] = true
+// compareAPI compares the packages whose files differ, and those that may expose a change of an
+// internal package or a required module. It needs r.Files and r.Requirements.
+func (r *Report) compareAPI(ctx context.Context, from, to *browse.Module) {
+	c := &apiComparison{
+		Report:       r,
+		from:         from,
+		to:           to,
+		changedFiles: map[string]bool{},
+		dirs:         map[string]string{},
+		upgraded:     upgradesOf(from, r.Requirements),
+		internal:     map[string]*pkgComparison{},
+		symbolsLeft:  maxSymbols,
+		problems:     map[string]bool{},
+	}
+	c.importers = sync.OnceValue(func() map[string][]string { return c.findImporters(ctx) })
+
+	for _, f := range from.Files("") {
+		if browse.IsNonTestGo(f.Name) {
+			c.dirs[from.ImportPath(dirOf(f.Name))] = dirOf(f.Name)
 		}
 	}
-	queue := slices.SortedFunc(maps.Keys(queued), func(a, b string) int {
-		return cmp.Or(trueFirst(isPublic(a), isPublic(b)), cmp.Compare(a, b))
-	})
 
-	for len(queue) > 0 {
-		changedDirs, complete := c.comparePackages(ctx, queue)
-		if !complete {
-			break
+	changedDirs := map[string]bool{}
+	for _, f := range r.Files {
+		switch {
+		case !browse.IsNonTestGo(f.Name):
+		case f.Change == Uncompared:
+			r.APIIncomplete = true // r.Limits has the reason
+		default:
+			c.changedFiles[f.Name] = true
+			changedDirs[dirOf(f.Name)] = true
 		}
+	}
 
-		queue = nil
-		for _, changedDir := range changedDirs {
-			for _, dir := range importers()[changedDir] {
-				if !queued[dir] {
-					queued[dir] = true
-					queue = append(queue, dir)
-				}
+	c.comparePublic(ctx, c.affectedPublicDirs(ctx, changedDirs))
+	slices.SortFunc(r.API, func(a, b Package) int { return cmp.Compare(a.Path, b.Path) })
+}
+
+// addProblem notes why the comparison is incomplete.
+func (c *apiComparison) addProblem(format string, args ...any) {
+	c.APIIncomplete = true
+	text := printable.Clip(fmt.Sprintf(format, args...), 600)
+	if !c.problems[text] && len(c.problems) < maxProblems {
+		c.problems[text] = true
+		c.Limits = append(c.Limits, text)
+	}
+}
+
+// affectedPublicDirs returns the public packages whose API may have changed, the changed ones first.
+// It fills c.internal with the internal packages through which a change may reach them.
+func (c *apiComparison) affectedPublicDirs(ctx context.Context, changedDirs map[string]bool) (public []string) {
+	var sources []string // the import paths whose importers are affected
+	for _, dir := range slices.Sorted(maps.Keys(changedDirs)) {
+		path := c.to.ImportPath(dir)
+		switch {
+		case isPublic(dir):
+			public = append(public, dir)
+		case browse.IsSkipped(dir) && c.importers()[path] == nil: // usually testdata
+		case len(c.trace(c.compareInternal(ctx, dir), nil).found) > 0:
+			sources = append(sources, path)
+		}
+	}
+
+	if c.upgraded.any() {
+		for _, path := range slices.Sorted(maps.Keys(c.importers())) {
+			if _, isOwn := c.dirs[path]; !isOwn && c.upgraded.moduleOf(path) != nil {
+				sources = append(sources, path)
 			}
 		}
-		if len(changedDirs) > 0 && ctx.Err() != nil {
-			r.APIIncomplete = true
-			r.Limits = append(r.Limits, "Timed out while tracing changed constants into other packages.")
-			break
-		}
 	}
 
-	slices.SortFunc(r.API, func(a, b Package) int { return cmp.Compare(a.Path, b.Path) })
-	return nil
+	seen := map[string]bool{}
+	for ; len(sources) > 0; sources = sources[1:] {
+		for _, dir := range c.importers()[sources[0]] {
+			switch {
+			case seen[dir]:
+			case !isPublic(dir):
+				sources = append(sources, c.compareInternal(ctx, dir).path)
+			case !changedDirs[dir]:
+				public = append(public, dir)
+			}
+			seen[dir] = true
+		}
+	}
+	return public
 }
 
-// comparePackages compares the packages in dirs, and adds the changes of public packages to the
-// report. It returns the directories with changed constants, and false if it stopped at a limit.
-func (c *apiComparison) comparePackages(ctx context.Context, dirs []string) (changedDirs []string, complete bool) {
+// compareInternal compares an internal package once, and keeps the result in c.internal.
+func (c *apiComparison) compareInternal(ctx context.Context, dir string) *pkgComparison {
+	path := c.to.ImportPath(dir)
+	if p := c.internal[path]; p != nil {
+		return p
+	}
+
+	p := c.comparePackage(ctx, dir)
+	if c.internalSize+p.size > maxInternalSize {
+		c.addProblem("The internal packages are too large to compare them all.")
+		p = &pkgComparison{pkgDecls: newPkgDecls(path, nil)}
+	}
+	c.internalSize += p.size
+	c.internal[path] = p
+	return p
+}
+
+// comparePublic adds the changes of public packages to the report.
+func (c *apiComparison) comparePublic(ctx context.Context, dirs []string) {
 	for i, dir := range dirs {
 		if ctx.Err() != nil || len(c.API) == maxPackages {
 			c.APIIncomplete = true
 			c.Limits = append(c.Limits, fmt.Sprintf("The API of %s is not compared, from %s on.",
 				units.Count(len(dirs)-i, "package"), c.to.ImportPath(dir)))
-			return nil, false
+			return
 		}
 
-		oldDecls, hadPackage := c.declarations(c.from, dir)
-		newDecls, hasPackage := c.declarations(c.to, dir)
-		var symbols []Symbol
-		if hadPackage && hasPackage {
-			symbols = compareSymbols(oldDecls, newDecls)
-		}
-
-		isChangedConstant := func(s Symbol) bool { return s.Change == Changed && newDecls[s.Name].Kind == "const" }
-		if slices.ContainsFunc(symbols, isChangedConstant) {
-			changedDirs = append(changedDirs, dir)
-		}
-		if isPublic(dir) && (hadPackage != hasPackage || len(symbols) > 0) {
-			c.addPackage(Package{Path: c.to.ImportPath(dir), Change: changeOf(hadPackage, hasPackage)}, symbols)
-		}
+		c.addPackage(c.comparePackage(ctx, dir))
 	}
-	return changedDirs, true
 }
 
-func (c *apiComparison) addPackage(p Package, symbols []Symbol) {
-	for _, s := range symbols {
-		p.Names.add(s.Change)
-		c.Summary.Names.add(s.Change)
+// comparePackage reads both versions of a package, and compares all of its declarations.
+func (c *apiComparison) comparePackage(ctx context.Context, dir string) *pkgComparison {
+	defer c.to.LockIfLarge(dir, c.from)()
+
+	path := c.to.ImportPath(dir)
+	unchanged := map[string]fileDecls{} // both versions share these
+	read := func(m *browse.Module) *pkgDecls {
+		var files []fileDecls
+		sizeLeft := maxPackageSize
+		for _, f := range m.GoFiles(dir) {
+			decls, ok := unchanged[f.Name]
+			if !ok && ctx.Err() == nil {
+				decls = readDecls(m, f, path, sizeLeft)
+			}
+			if !c.changedFiles[f.Name] {
+				unchanged[f.Name] = decls
+			}
+			files = append(files, decls)
+			sizeLeft -= decls.size
+		}
+
+		p := newPkgDecls(path, files)
+		if p.problem != "" {
+			c.addProblem("The API of %s in %s may be incomplete. %s", path, m.Version.Version, p.problem)
+		}
+		return p
 	}
 
-	p.Symbols = slices.Clone(symbols[:min(len(symbols), c.symbolsLeft, maxPackageSymbols)])
-	p.More = len(symbols) - len(p.Symbols)
-	c.symbolsLeft -= len(p.Symbols)
-	c.API = append(c.API, p)
+	from, to := read(c.from), read(c.to)
+	p := &pkgComparison{pkgDecls: from, changes: compareDecls(ctx, from, to), stillHere: to.exists()}
+	p.size += to.size // the changes point into the new version
+
+	// Files that were not read must not look like removed ones.
+	if ctx.Err() != nil {
+		c.addProblem("Timed out while comparing the API.")
+		return &pkgComparison{pkgDecls: newPkgDecls(path, nil)}
+	}
+	return p
 }
 
-// compareSymbols returns the removed, changed and added symbols, in that order. It compares symbols
-// by their Shape, which ignores details such as parameter names, or by the text of their
-// declarations if a Shape is missing.
-func compareSymbols(oldDecls, newDecls map[string]browse.Symbol) (list []Symbol) {
-	for name, a := range oldDecls {
-		if _, ok := newDecls[name]; !ok {
-			list = append(list, Symbol{Name: name, Change: Removed, From: a.Decl})
-		}
+// addPackage adds a public package to the report if its API has changed.
+func (c *apiComparison) addPackage(p *pkgComparison) {
+	if p.exists() != p.stillHere {
+		c.API = append(c.API, Package{Path: p.path, Change: changeOf(p.exists(), p.stillHere)})
+	}
+	if !p.exists() || !p.stillHere {
+		return
 	}
 
-	for name, b := range newDecls {
-		a, existed := oldDecls[name]
-		same := a.Shape == b.Shape
-		if a.Shape == "" || b.Shape == "" {
-			same = a.Decl == b.Decl
-		}
-		if !same {
-			list = append(list, Symbol{Name: name, Change: changeOf(existed, true), From: a.Decl, To: b.Decl})
-		}
+	t := c.trace(p, c.internal)
+	for _, q := range t.modules {
+		c.addProblem("The API depends on %s, whose required version has changed from %s to %s. Compare those too.",
+			q.Path, q.From, q.To)
+	}
+	if len(t.found) == 0 {
+		return
 	}
 
-	slices.SortFunc(list, func(a, b Symbol) int {
+	entry := Package{Path: p.path, Change: Changed}
+	slices.SortStableFunc(t.found, func(a, b finding) int {
 		return cmp.Or(cmp.Compare(b.Change, a.Change), cmp.Compare(a.Name, b.Name))
 	})
-	return list
-}
-
-// importersIn returns, for each directory of a module, the directories that import it.
-func importersIn(ctx context.Context, m *browse.Exports) map[string][]string {
-	importers := map[string][]string{}
-	seen := map[string]bool{}
-	for _, f := range m.Files("") {
-		dir := dirOf(f.Name)
-		if seen[dir] || !browse.IsNonTestGo(f.Name) || ctx.Err() != nil {
+	for _, f := range t.found {
+		entry.Names.add(f.Change)
+		c.Summary.Names.add(f.Change)
+		if len(entry.Symbols) == maxPackageSymbols || c.symbolsLeft == 0 {
+			entry.More++
 			continue
 		}
-		seen[dir] = true
 
-		imports, _, _ := m.Imports(dir) // compareFiles reports a damaged zip
+		f.From, f.To = f.from.String(), f.to.String()
+		if f.From == f.To && f.Note == "" {
+			f.Note = "It differs in an import, or in text that is not shown."
+		}
+		entry.Symbols = append(entry.Symbols, f.Symbol)
+		c.symbolsLeft--
+	}
+	c.API = append(c.API, entry)
+}
+
+// findImporters implements c.importers.
+func (c *apiComparison) findImporters(ctx context.Context) map[string][]string {
+	importers := map[string][]string{}
+	for _, dir := range slices.Sorted(maps.Values(c.dirs)) {
+		if ctx.Err() != nil {
+			c.addProblem("Timed out while tracing changes into other packages.")
+			break
+		}
+
+		imports, complete, _ := c.from.Imports(dir) // after an error, complete is false
+		if !complete && !browse.IsSkipped(dir) {
+			c.addProblem("The imports of %s cannot all be read.", c.from.ImportPath(dir))
+		}
 		for _, path := range imports {
-			if imported, ok := m.DirOf(path); ok && len(m.Files(imported)) > 0 {
-				importers[imported] = append(importers[imported], dir)
+			if _, isOwn := c.dirs[path]; isOwn || c.upgraded.moduleOf(path) != nil {
+				importers[path] = append(importers[path], dir)
 			}
 		}
 	}
@@ -183,33 +299,6 @@ func importersIn(ctx context.Context, m *browse.Exports) map[string][]string {
 // isPublic reports whether other modules are meant to import the package in dir.
 func isPublic(dir string) bool {
 	return !browse.IsSkipped(dir) && !slices.Contains(strings.Split(dir, "/"), "internal")
-}
-
-// declarations returns the exported declarations in dir, keyed by name. It also reports whether dir
-// contains an importable package. If a part of the public API may be missing, it adds a note to
-// r.Limits.
-func (r *Report) declarations(m *browse.Exports, dir string) (map[string]browse.Symbol, bool) {
-	api, err := m.API(dir)
-	if errors.Is(err, fs.ErrNotExist) || err == nil && api.Name == "main" {
-		return nil, false
-	}
-	if err != nil {
-		api = &browse.API{Problems: []string{"It cannot be read."}}
-	}
-
-	// An internal package can define the values of public constants.
-	mayHideChanges := isPublic(dir) || api.Unparsed && !browse.IsSkipped(dir)
-	if mayHideChanges && len(api.Problems) > 0 && len(r.Limits) < maxProblems {
-		r.APIIncomplete = true
-		r.Limits = append(r.Limits, fmt.Sprintf("The API of %s in %s may be incomplete. %s",
-			m.ImportPath(dir), m.Version.Version, api.Problems[0]))
-	}
-
-	all := make(map[string]browse.Symbol, len(api.Symbols))
-	for _, s := range api.Symbols {
-		all[s.Name] = s
-	}
-	return all, true
 }
 
 // changeOf classifies a difference, given whether the item exists before and after.

@@ -34,17 +34,15 @@ func TestChangesOfTheAPI(t *testing.T) {
 	const generic = "type T[K, V any] struct{}; "
 	for name, c := range map[string]struct{ from, to, want string }{
 		"moved constant": {"type K int; const (A K = iota; B; C)", "type K int; const (A K = iota; C; B)",
-			"const B K = 2; const C K = 1"},
-		"hidden insertion":  {"const (a = 1 << iota; B)", "const (a = 1 << iota; _; c; B)", "const B = 8"},
+			"const B K = iota // iota = 2; const C K = iota // iota = 1"},
+		"hidden insertion": {"const (a = 1 << iota; B)", "const (a = 1 << iota; _; c; B)",
+			"const B = 1 << iota // iota = 3"},
 		"two in a line":     {"const (a, b = iota, 1; C, D)", "const (a, b = iota, 2; C, D)", "const D = 2"},
-		"unexported source": {"const n = 1; const A = n * x.S", "const n = 2; const A = n * x.S", "const A = 2 * x.S"},
-		"foreign base":      {"const (a = x.K(iota); B)", "const (a = x.K(iota); _; B)", "const B = x.K(2)"},
-		"spaces in a text":  {`const A = "a b"`, `const A = "a  b"`, `const A = "a  b"`},
+		"unexported source": {"const n = 1; const A = n * x.S", "const n = 2; const A = n * x.S", "const n = 2"},
+		"spaces in a text":  {`const A = "a b"`, `const A = "a  b"`, `const A = "a b"`},
 		"type of constant":  {"const A = 1", "const A int8 = 1", "const A int8 = 1"},
 		"kind of constant":  {"const A = 1", "const A = 1.0", "const A = 1.0"},
-		"written out":       {"type k int; const (A k = iota; B)", "type k int; const B, A = k(1), k(0x0)", ""},
-		"same arithmetic": {`const A, B, C, D = 7 / 2, float64(7) / 2, ^uint8(1), len("a" + "b") > 1`,
-			"const A, B, C, D = 3, float64(3.5), uint8(254), true", ""},
+		"split text":        {`const A = "ab"`, "const A = \"a\" + // first\n\"b\"", ""},
 
 		"parameters": {"func F(a, b int, f func(x int)) (err error)", "func F(int, int, func(int)) error", ""},
 		"members": {"type I interface{ M(a int) }; type S struct{ F func(a int) }; type H func(a int)",
@@ -93,62 +91,131 @@ func TestChangesOfGenericMethods(t *testing.T) {
 	}
 }
 
-func TestConstantChangesThroughOtherPackages(t *testing.T) {
+// listed returns the changes in r, such as "removed impl.Client.Close via Client".
+func listed(r *Report) string {
+	var lines []string
+	for _, p := range r.API {
+		for _, s := range p.Symbols {
+			lines = append(lines, strings.TrimSuffix(fmt.Sprint(s.Change, " ", s.Name, " via ", s.Via), " via "))
+		}
+	}
+	return strings.Join(lines, "; ")
+}
+
+func TestHiddenChangeNamesTheExportedName(t *testing.T) {
 	t.Parallel()
-	version := func(n string) texts {
+	version := func(methods string) texts {
 		return texts{
-			"a.go":            "package m\nimport x \"a.org/m/internal/b\"\nconst Max, Min = x.B + 1, 0",
-			"internal/b/b.go": "package b\nimport \"a.org/m/internal/c\"\nconst B = 10 * c.C",
-			"internal/c/c.go": "package c\nconst C = " + n,
+			"a.go":                  "package m\nimport \"a.org/m/internal/impl\"\ntype Client = impl.Client",
+			"internal/impl/impl.go": "package impl\ntype Client struct{}\n" + methods,
 		}
 	}
 
-	if got := newDecls(reportOf(t, version("1"), version("2"))); got != "const Max = 21" {
-		t.Errorf("got %q", got)
+	got := listed(reportOf(t, version("func (Client) Close() {}"), version("")))
+	if want := "removed impl.Client.Close via Client"; got != want {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }
 
-func TestConstantChangesThroughEachKindOfImport(t *testing.T) {
+func TestMovedMembersAreNotRemoved(t *testing.T) {
 	t.Parallel()
-	for _, decls := range []string{
-		`import "a.org/m/internal/go-lib"; const Max = lib.C`,
-		`import . "a.org/m/internal/go-lib"; const Max = C`,
+	from := source("type T struct{ F int }; func (T) M() {}")
+	for to, want := range map[string]string{
+		"type T struct{ B }; type B struct{ F int }; func (B) M() {}": "changed T.F; changed T.M; " +
+			"added B; added B.F; added B.M; added T.B",
+		"type T = b; type b struct{ F int }; func (b) M() {}": "changed T",
 	} {
-		from, to := source(decls), source(decls)
-		from["internal/go-lib/c.go"] = "package lib\nconst C = 1"
-		to["internal/go-lib/c.go"] = "package lib\nconst C = 2"
-
-		if got := newDecls(reportOf(t, from, to)); got != "const Max = 2" {
-			t.Errorf("%s: got %q", decls, got)
+		if got := listed(reportOf(t, from, source(to))); got != want {
+			t.Errorf("%s: got %q, want %q", to, got, want)
 		}
 	}
 }
 
-// A constant that cannot be computed is named, and does not hide the change beside it.
-func TestHostileConstants(t *testing.T) {
+func TestChangeOnOnePlatformNamesIt(t *testing.T) {
 	t.Parallel()
-	chain := func(first, op string, n int) string {
+	from, to := source(""), source("")
+	from["a_windows_arm64.go"] = "//go:build a || b\n\npackage m\nfunc F() {}"
+
+	r := reportOf(t, from, to)
+	const want = "func F() //go:build (a || b) && arm64 && windows"
+	if listed(r) != "removed F" || r.API[0].Symbols[0].From != want {
+		t.Errorf("got %+v, want the removal of %q", r.API, want)
+	}
+}
+
+func TestAPIIsIncompleteIfItDependsOnWhatWasNotCompared(t *testing.T) {
+	t.Parallel()
+	const goMod = "module a.org/m\nrequire b.org/dep %s\nrequire b.org/dep/nested v1.0.0\n"
+	for name, c := range map[string]struct{ decls, want string }{
+		"an upgraded module":          {`import "b.org/dep/p"; type T = p.T`, "b.org/dep, whose required version"},
+		"through an internal package": {`import "a.org/m/internal/uses"; var V uses.T`, "b.org/dep, whose"},
+		"a syntax error":              {`import "b.org/dep/p"; func (`, "has an error"},
+
+		"only in a function":      {`import "b.org/dep/p"; func F() { p.F() }`, ""},
+		"a module nested in that": {`import "b.org/dep/nested"; type T = nested.T`, ""},
+	} {
+		from, to := source(c.decls), source(c.decls)
+		for version, files := range map[string]texts{"v1.0.0": from, "v1.1.0": to} {
+			files["go.mod"] = fmt.Sprintf(goMod, version)
+			files["internal/uses/a.go"] = `package uses; import "b.org/dep"; type T struct{ dep.T }`
+		}
+
+		r := reportOf(t, from, to)
+		if r.APIIncomplete != (c.want != "") || !strings.Contains(fmt.Sprint(r.Limits), c.want) {
+			t.Errorf("%s: incomplete = %v, limits %q; want %q", name, r.APIIncomplete, r.Limits, c.want)
+		}
+	}
+}
+
+// Each of these takes exponential or quadratic time in a type checker, or in a careless comparison.
+func TestHostileDeclarationsHideNoChange(t *testing.T) {
+	t.Parallel()
+	repeat := func(n int, format string) string {
 		var b strings.Builder
 		for i := range n {
-			fmt.Fprintf(&b, "const c%d = c%d %s c%[2]d\n", i+1, i, op)
+			fmt.Fprintf(&b, format, i+1, i)
 		}
-		return fmt.Sprintf("%sconst c0, A = %s, c%d", &b, first, n)
+		return b.String()
 	}
 
 	for name, decls := range map[string]string{
-		"doubled text":    chain(`"x"`, "+", 60),
-		"doubled formula": chain("x.Y", "+", 60),
-		"squared number":  chain("3", "*", 60),
-		"deep chain":      chain("1", "|", 6000),
-		"shift":           "const A = 1 << 40_000_000_000",
-		"exponent":        "const A = 1e600000000 + 1",
-		"cycle":           "const A, b = b, A",
-		"division":        "const A = 1 / 0",
-		"long text":       `const A = "` + strings.Repeat("x", 10_000) + `"`,
+		"doubled text":   `const c0, A = "x", c60;` + repeat(60, "const c%d = c%d + c%[2]d\n"),
+		"doubled struct": "type t0 int; type A t60;" + repeat(60, "type t%d struct{ a, b t%d; c t%[2]d }\n"),
+		"deep chain":     "type t0 int; type A t6000;" + repeat(6000, "type t%d struct{ t%d }\n"),
+		"shift":          "const A = 1 << 40_000_000_000",
+		"cycles":         "const A, b = b, A; type C = d; type d = C; func (d) M(); type E struct{ E }",
+		"shared type":    "var " + repeat(5000, "V%d_%d, ") + "W struct{" + repeat(5000, "F%d t%d;") + "}",
+		"many imports":   repeat(2000, "import \"b.org/%d/%d\"\n") + repeat(2000, "var V%d x.T%d\n"),
+		"long text":      `const A = ""` + repeat(10_000, ` + "%d %d"`),
+		"open literal":   "var A = [...]int{ /* `",
 	} {
-		r := reportOf(t, source(decls+"\nconst (_ = iota; Z)"), source(decls+"\nconst (_ = iota; _; Z)"))
-		if got := newDecls(r); got != "const Z = 2" || !strings.Contains(fmt.Sprint(r.Limits), "value of A") {
-			t.Errorf("%s: got %q, limits %q", name, got, r.Limits)
+		from, to := source("const (_ = iota; Z)"), source("const (_ = iota; _; Z)")
+		from["b.go"], to["b.go"] = "package m\n"+decls, "package m\n\n"+decls
+
+		if got := listed(reportOf(t, from, to)); got != "changed Z" {
+			t.Errorf("%s: got %q, want the change of Z", name, got)
+		}
+	}
+}
+
+func TestLongArrayKeepsItsLength(t *testing.T) {
+	t.Parallel()
+	array := func(n int) texts { return source("var A = [...]int{" + strings.Repeat("1, ", n) + "}") }
+	if got := listed(reportOf(t, array(5000), array(5001))); got != "changed A" {
+		t.Errorf("got %q, want the change of A", got)
+	}
+}
+
+func TestComparisonWithoutTimeIsIncomplete(t *testing.T) {
+	t.Parallel()
+	for _, name := range []string{"a.go", "internal/a.go"} {
+		from, to := texts{name: "package m; func F()"}, texts{name: "package m; func G()"}
+		r, err := compare(t.Context(), open(t, from), open(t, to), 0)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if !r.APIIncomplete || len(r.API) > 0 {
+			t.Errorf("%s: incomplete = %v, changes %v; want true and none", name, r.APIIncomplete, r.API)
 		}
 	}
 }

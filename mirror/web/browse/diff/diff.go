@@ -18,7 +18,8 @@ import (
 	"modmirror/mirror/web/browse"
 )
 
-// stepTimeout is the time limit for each step of a comparison, such as files, imports or API.
+// stepTimeout is the time limit for comparing the files, and that for the imports. The API takes
+// longest, so it gets as much again, and all that these steps leave over.
 const stepTimeout = 4 * time.Second
 
 // Change describes how a file, identifier or requirement differs between two versions.
@@ -83,8 +84,11 @@ func compare(ctx context.Context, from, to *browse.Module, limit time.Duration) 
 	}
 
 	steps := []func(context.Context, *browse.Module, *browse.Module) error{
-		r.compareFiles, r.compareImports, r.compareAPI, r.compareGoMod, r.compareLicences,
+		r.compareFiles, r.compareImports, r.compareGoMod, r.compareLicences,
 	}
+	apiCtx, cancel := context.WithTimeout(ctx, 3*limit)
+	defer cancel()
+
 	for _, step := range steps {
 		stepCtx, cancel := context.WithTimeout(ctx, limit)
 		err := step(stepCtx, from, to)
@@ -94,6 +98,7 @@ func compare(ctx context.Context, from, to *browse.Module, limit time.Duration) 
 		}
 	}
 
+	r.compareAPI(apiCtx, from, to)
 	r.summarize()
 	return r, nil
 }
@@ -106,7 +111,7 @@ func (r *Report) Size() int64 {
 	}
 	for _, p := range r.API {
 		for _, s := range p.Symbols {
-			size += 64 + len(s.Name) + len(s.From) + len(s.To)
+			size += 96 + len(s.Name) + len(s.From) + len(s.To) + len(s.Via)
 		}
 	}
 	return int64(size)
@@ -173,6 +178,10 @@ func compareBytes(ctx context.Context, from, to *browse.Module, f browse.File, b
 	}
 
 	old, _ := from.Stat(f.Name)
+	if from.HasSameData(old, to, f, buffer) {
+		return "", nil
+	}
+
 	oldReader, newReader := from.Reader(old), to.Reader(f)
 	defer oldReader.Close()
 	defer newReader.Close()
