@@ -1,6 +1,7 @@
 package replicate
 
 import (
+	"context"
 	"crypto/rand"
 	"encoding/json"
 	"errors"
@@ -105,6 +106,17 @@ func Refound(dir, path string, audit ...catalog.Audit) (Identity, error) {
 		return Identity{}, err
 	}
 	return Identity{Node: id.Node, Cluster: id.Cluster}, syncDir(dir)
+}
+
+// Repeat commits commands that repeat the changes of another history. [catalog.Repeat] does the same
+// for a catalog that is being restored.
+func (p *Proposer) Repeat(ctx context.Context, commands []catalog.Command) error {
+	for _, c := range commands {
+		if err := p.commit(ctx, c); err != nil && !catalog.IsMoot(err) {
+			return err
+		}
+	}
+	return nil
 }
 
 // createRestoredLog creates an empty Raft log for a restored catalog. The log looks as if a

@@ -23,7 +23,7 @@ import (
 )
 
 // A restore replaces an existing mirror only with --replace. It goes back to an older tree head
-// only if the operator gives a reason.
+// only if the operator gives a reason, or if the old data is damaged.
 func TestRestoreNeverGoesBack(t *testing.T) {
 	t.Parallel()
 	r := rand.New(rand.NewPCG(41, 42))
@@ -76,9 +76,9 @@ func TestRestoreNeverGoesBack(t *testing.T) {
 	if err := os.RemoveAll(filepath.Join(s.Data, "sumdb")); err != nil {
 		t.Fatal(err)
 	}
-	was = harness.Tree(t, s.Data)
-	wantFailure(s, "a tree head would go back ("+harness.DatabaseName+" from ", restoreArgs(s, older, s.Data, "--replace")...)
-	unchanged("a restore without a proof")
+	s.WantContains(s.MustRun(restoreArgs(s, older, s.Data, "--replace")...), "the newer head cannot be kept")
+	s.WantContains(s.MustRun("audit", "--data-dir", s.Data), "restore an older tree head: the old data is damaged")
+	s.MustRun(restoreArgs(s, newer, s.Data, "--replace")...)
 
 	out := s.MustRun(restoreArgs(s, older, s.Data, "--replace", "--force-older-head", "--reason", "the newer backup holds a module that must go")...)
 	if !strings.Contains(out, "rolled back: "+harness.DatabaseName+" from ") {
@@ -93,7 +93,9 @@ func TestRestoreNeverGoesBack(t *testing.T) {
 	// An unreadable catalog may have had any head.
 	flip(t, filepath.Join(s.Data, catalog.Name), 20)
 	flip(t, filepath.Join(s.Data, catalog.Name), 4096+20)
-	wantFailure(s, "tree heads of the existing mirror are unknown", restoreArgs(s, newer, s.Data, "--replace")...)
+	s.WantContains(s.MustRun(restoreArgs(s, newer, s.Data, "--replace")...),
+		"tree heads of the existing mirror are unknown", "the old data cannot be read completely")
+	wantWorking(s, s.Data, ms)
 }
 
 // A restore refuses a head from a forked history, even with --force-older-head.

@@ -52,7 +52,12 @@ func TestLostVersionsReturnOnlyWithTheSameFiles(t *testing.T) {
 	s.WantStatus(p, zipAt(fetched), http.StatusOK)
 	s.MustStop(p)
 
-	s.WantContains(run("restore", "backup", "--replace", "--sumdb", s.DB.Key()), uploaded.String(), fetched.String())
+	out, errs, err := s.TryRun("restore", "backup", "--replace", "--sumdb", s.DB.Key(), "--data-dir", s.Data)
+	if err == nil {
+		t.Error("the restore has lost an upload, and exits with 0")
+	}
+	s.WantContains(out, uploaded.String(), fetched.String())
+	s.WantContains(errs, "has lost 1 upload", "The rest is restored")
 
 	moved := mirrortest.New()
 	defer moved.Close()

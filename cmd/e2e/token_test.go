@@ -174,7 +174,7 @@ func TestTokenCommands(t *testing.T) {
 	}
 }
 
-// After a restore, the command names the tokens that are valid again.
+// After a restore that goes back, the command names the tokens that are valid again.
 func TestRestoreNamesTokens(t *testing.T) {
 	t.Parallel()
 	s := harness.NewSite(t)
@@ -185,10 +185,10 @@ func TestRestoreNamesTokens(t *testing.T) {
 		s.MustRun("token", "add", name, "--read", "github.com/acme", "--data-dir", s.Data)
 	}
 	dest := filepath.Join(s.Dir, "backup")
-	backUp(s, dest, "--data-dir", s.Data)
+	generation := backUp(s, dest, "--data-dir", s.Data).Generation
 	s.MustRun("token", "revoke", "revoked", "--data-dir", s.Data)
 	s.MustStop(p)
-	out := s.MustRun(restoreArgs(s, dest, s.Data, "--replace")...)
+	out := s.MustRun(restoreArgs(s, dest, s.Data, "--replace", "--generation", generation)...)
 	for _, want := range []string{"! valid again, and was revoked after the backup: token revoked (" + catalog.TokenID("revoked") + ")", "\nvalid again: token kept ("} {
 		if !strings.Contains(out, want) {
 			t.Errorf("restore does not say %q:\n%s", want, out)

@@ -75,10 +75,11 @@ func TestOwnTokens(t *testing.T) {
 	s.MustStop(p)
 	s.WantCleanFsck()
 	out := s.MustRun(restoreArgs(s, dest, s.Data, "--replace")...)
-	if !harness.HasLine(out, "was revoked after the backup", id[1]) || !harness.HasLine(out, "3 more tokens and sessions") {
+	if !harness.HasLine(out, "kept from the old data: token revoked", "alice") || strings.Contains(out, "valid again") {
 		t.Errorf("restore says:\n%s", out)
 	}
-	if status := statusWithToken(t, s.Start().URL+"/v1/me", laptop); status != 200 {
-		t.Errorf("a personal token after the restore: %d", status)
+	me := s.Start().URL + "/v1/me"
+	if kept, gone := statusWithToken(t, me, laptop), statusWithToken(t, me, lost); kept != 200 || gone != 401 {
+		t.Errorf("after the restore: %d and %d", kept, gone)
 	}
 }

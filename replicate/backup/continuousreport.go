@@ -5,6 +5,8 @@ import (
 	"io"
 	"time"
 
+	"golang.org/x/mod/module"
+
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/units"
 	"modmirror/replicate/backup/continuous"
@@ -40,6 +42,13 @@ type ContinuousReport struct {
 
 	absent     map[artifact.Digest]bool // digests of the blobs listed in Missing and Erased
 	erasedSeqs []int64                  // the catalog changes of the blobs in Trashed and Erased
+
+	withoutBlob []module.Version // the versions of the absent blobs
+}
+
+func (r *ContinuousReport) addAbsent(use blobUse) {
+	r.absent[use.ref.Digest] = true
+	r.withoutBlob = append(r.withoutBlob, use.module)
 }
 
 // incomplete describes what is missing from the backup, or returns "" if it is complete.

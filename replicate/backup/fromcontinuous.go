@@ -158,7 +158,9 @@ func (r *restore) fillContinuous(ctx context.Context, s *continuousSource, store
 	rep.Untiled, f.report.Problems = len(f.report.Problems), nil
 	r.report.Checked = f.report
 
-	return s.findBlobs(ctx, c, rep, func(use blobUse) bool { return r.copyFromReplaced(ctx, f, use) })
+	err := s.findBlobs(ctx, c, rep, func(use blobUse) bool { return r.copyFromReplaced(ctx, f, use) })
+	r.report.withoutBlob = rep.withoutBlob
+	return err
 }
 
 // copyFromReplaced tries to copy a blob from the data directory that the restore is replacing,
@@ -233,12 +235,12 @@ func (s *continuousSource) findBlobs(ctx context.Context, c *checkedCatalog, rep
 			case s.wasErased(ctx, use):
 				rep.Erased = append(rep.Erased, use.String())
 				rep.erasedSeqs = append(rep.erasedSeqs, change.Seq)
-				rep.absent[ref.Digest] = true
+				rep.addAbsent(use)
 			case rescue(use):
 				rep.Rescued++
 			default:
 				rep.Missing = append(rep.Missing, use.String())
-				rep.absent[ref.Digest] = true
+				rep.addAbsent(use)
 			}
 		}
 	}

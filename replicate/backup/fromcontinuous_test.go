@@ -167,7 +167,7 @@ func TestRevocationThatTheBucketLacks(t *testing.T) {
 		// The restored cluster has another id, and does not get to write to the bucket.
 		withNode(t, o.Dir, func(n *replicate.Node) { must(t, n.Tokens.RevokeToken(t.Context(), token.ID(), "root")) })
 		o.Replace = true
-		v.says(o, "valid again: token leaked", "repeat the revocations")
+		v.says(o, "kept from the old data: token revoked: leaked", "-valid again")
 	})
 }
 
@@ -346,10 +346,7 @@ func TestContinuousRestoreChecks(t *testing.T) {
 		withNode(t, v.s.dir, func(n *replicate.Node) { must(t, n.Tokens.RevokeToken(t.Context(), token.ID(), "root")) })
 		o.Dir, o.Replace = v.s.dir, true
 		must(t, os.RemoveAll(filepath.Join(o.Dir, "sumdb"))) // so its newer head cannot be kept
-		_, err = Restore(t.Context(), o)
-		wantError(t, err, "a tree head would go back")
-		o.Reason = "the disk is damaged"
-		v.says(o, "rolled back", "revoked after the backup: token leaked", "the old data is now in",
+		v.says(o, "rolled back", "token revoked: leaked", "the old data is now in",
 			"copied from the old data: 1 blob", "-not in the bucket")
 		_, err = os.Stat(filepath.Join(o.Dir, zip))
 		must(t, err)

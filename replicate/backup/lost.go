@@ -86,10 +86,12 @@ func (r *restore) findLost(ctx context.Context, src restoreSource, c *checkedCat
 // An unreadable one does not fail the restore, because its damage may be the reason for it.
 func (r *restore) compareLater(ctx context.Context, f *lossFinder, src restoreSource) {
 	knowsReplaced := false
-	if dir := r.report.Replaced; dir != "" {
+	if r.old != nil {
 		var err error
-		knowsReplaced, err = f.compareReplaced(ctx, dir)
-		f.note(dir, err)
+		knowsReplaced, err = f.compareReplaced(ctx, r.old)
+		f.note(r.report.Replaced, err)
+	} else if r.report.Replaced != "" {
+		f.unread = append(f.unread, printable.Text(r.report.Replaced)+", which cannot be read")
 	}
 
 	s, isContinuous := src.(*continuousSource)
@@ -123,13 +125,7 @@ func (f *lossFinder) note(source string, err error) {
 
 // compareReplaced compares the replaced mirror, and reports whether it continues the backup. It may
 // instead be an old disk, or the empty mirror that a new machine has started.
-func (f *lossFinder) compareReplaced(ctx context.Context, dir string) (continues bool, _ error) {
-	replaced, err := OpenCatalog(dir)
-	if err != nil {
-		return false, err
-	}
-	defer replaced.Close() // opened read-only, so the error can be ignored
-
+func (f *lossFinder) compareReplaced(ctx context.Context, replaced *replicate.Catalog) (continues bool, _ error) {
 	if err := f.compare(ctx, replaced); err != nil {
 		return false, err
 	}
@@ -260,6 +256,8 @@ func (r RestoreReport) printLost(w io.Writer) {
 	for _, v := range r.Lost {
 		what := "lost private version, which is fetched again if its source has it"
 		switch {
+		case r.keepsRemoved(v.Module + "@" + v.Version):
+			continue
 		case v.Removed:
 			what = "lost private version, which was removed later, so repeat modmirror remove"
 		case v.Changed:

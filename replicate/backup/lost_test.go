@@ -150,8 +150,8 @@ func TestRestoreOverMirrorPinsLostVersions(t *testing.T) {
 		}
 
 		remove()
-		v.says(o, "so repeat modmirror remove: corp.example.com/p@v1.1.0", "-"+namesUpload, namesFetched)
-		remove()
+		rep := v.says(o, "version removed: corp.example.com/p@v1.1.0", "-repeat modmirror", "-"+namesUpload, namesFetched)
+		must(t, rep.Err())
 	})
 
 	t.Run("a version with two contents is named", func(t *testing.T) {

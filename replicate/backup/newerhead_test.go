@@ -5,6 +5,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -70,7 +71,7 @@ func TestReplaceKeepsNewerPublicHead(t *testing.T) {
 	}
 }
 
-func TestReplaceRefusesUnprovenNewerHead(t *testing.T) {
+func TestReplaceKeepsNoUnprovenNewerHead(t *testing.T) {
 	t.Parallel()
 	s := newStopped(t, 1, "package m\n", "package m\n")
 	o := s.backUpAt(10)
@@ -78,8 +79,10 @@ func TestReplaceRefusesUnprovenNewerHead(t *testing.T) {
 	t.Run("no tiles", func(t *testing.T) {
 		s.grow(20)
 		must(t, os.RemoveAll(sumdb.TilesDir(s.dir, s.db.Name())))
-		_, err := Restore(t.Context(), o)
-		wantError(t, err, "the newer head cannot be kept")
+		report, err := Restore(t.Context(), o)
+		if err != nil || !strings.Contains(fmt.Sprint(report.Older), "the newer head cannot be kept") {
+			t.Errorf("got the rollbacks %q, %v; want the newer head among them", report.Older, err)
+		}
 	})
 	t.Run("another history", func(t *testing.T) {
 		forked := stopped{t, t.TempDir(), s.db.Fork(1), new(100), new(int64), new([]artifact.Record)}

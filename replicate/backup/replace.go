@@ -7,12 +7,14 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk"
 	"modmirror/replicate"
+	"modmirror/replicate/catalog"
 )
 
 // This file prepares the data directory for a restore. With --replace, an existing mirror is not
@@ -75,6 +77,11 @@ func (r *restore) loadNote(ctx context.Context) (note restoreNote, err error) {
 			"move the backup elsewhere first", r.Dir, r.From)
 	}
 
+	if !isDataDir(r.Dir) && r.Reason == "" {
+		return note, usageError("--data-dir %s has other files than those of a mirror: name another directory, "+
+			"or move them aside with --force-older-head --reason TEXT", r.Dir)
+	}
+
 	note.Aside = asidePrefix + time.Now().UTC().Format(nameTimeFormat)
 	note.Heads, note.Forks, err = headsIn(ctx, r.Dir)
 	if errors.Is(err, replicate.ErrLocked) {
@@ -84,6 +91,15 @@ func (r *restore) loadNote(ctx context.Context) (note restoreNote, err error) {
 		note.ReadError = err.Error()
 	}
 	return note, nil
+}
+
+// isDataDir reports whether dir has the files of a mirror, however damaged. A mistyped --data-dir
+// must not move the files of another program.
+func isDataDir(dir string) bool {
+	return slices.ContainsFunc([]string{catalog.Name, "node.json", "raft", blobsDir}, func(name string) bool {
+		_, err := os.Lstat(filepath.Join(dir, name))
+		return err == nil
+	})
 }
 
 // wouldMoveBackup reports whether the backup itself lies inside Dir, where it would be moved along

@@ -33,8 +33,8 @@ type RestoreOptions struct {
 	Databases  []sumdb.Spec // the checksum databases that the operator trusts
 	Replace    bool         // move an existing mirror in Dir aside
 	// Reason is the operator's justification for going back to an older tree head. If it is empty,
-	// such a restore is refused. It also accepts the loss of damaged private zips, or in a [Drill],
-	// that of a private checksum database.
+	// such a restore is refused, unless the old data is damaged. It also accepts the loss of damaged
+	// private zips, or in a [Drill], that of a private checksum database.
 	Reason string
 	// Log receives any problems that are found. If it is a terminal, it also shows progress.
 	Log        io.Writer
@@ -84,6 +84,8 @@ type restore struct {
 	createdNote bool // createNote has created the progress file
 	isDrill     bool
 	newerHeads  []newerHead
+	old         *replicate.Catalog // that of the replaced mirror; nil if there is no readable one
+	oldHasPeers bool               // the replaced mirror had other voters
 	copier      copier
 	report      RestoreReport
 }
@@ -146,10 +148,36 @@ func (r *restore) run(ctx context.Context, src restoreSource) (err error) {
 	if r.report.OwnSumDB, err = InheritedFrom(ctx, c.Own()); err != nil {
 		return err
 	}
-	pins, err := r.findLost(ctx, src, c, work)
-	if err := errors.Join(err, r.listLostChanges(ctx, src, c, note), r.listOldNodes(ctx, c), c.Close()); err != nil {
+	if err := r.keepLater(ctx, src, work, c, path); err != nil {
 		return err
 	}
+
+	id, err := replicate.Refound(r.Dir, path, r.report.audit...)
+	r.report.Dir = r.Dir
+	r.report.Node, r.report.Cluster = id.Node, id.Cluster
+	r.report.Seconds = time.Since(began).Seconds()
+	return err
+}
+
+// keepLater compares the catalog c with all later data, closes it, and adds to its file at path what
+// can be kept. The report names the rest.
+func (r *restore) keepLater(ctx context.Context, src restoreSource, work string, c *checkedCatalog, path string) error {
+	closeOld := r.openOldData(ctx, work)
+	defer closeOld()
+
+	now := time.Now()
+	if err := r.findRestrictions(ctx, c, now); err != nil {
+		return err
+	}
+	pins, err := r.findLost(ctx, src, c, work)
+	if err != nil {
+		return err
+	}
+	err = errors.Join(r.listLostUploads(ctx, c), r.listLostChanges(ctx, src, c), r.listOldNodes(ctx, c), c.Close())
+	if err != nil {
+		return err
+	}
+
 	if err := errors.Join(catalog.AddPins(path, pins), r.keepNewerHeads(path)); err != nil {
 		return err
 	}
@@ -158,12 +186,7 @@ func (r *restore) run(ctx context.Context, src restoreSource) (err error) {
 			return err
 		}
 	}
-
-	id, err := replicate.Refound(r.Dir, path, r.report.audit...)
-	r.report.Dir = r.Dir
-	r.report.Node, r.report.Cluster = id.Node, id.Cluster
-	r.report.Seconds = time.Since(began).Seconds()
-	return err
+	return errors.Join(r.repeatRestrictions(path, now), r.keepLedger())
 }
 
 func (r *restore) listOldNodes(ctx context.Context, c *checkedCatalog) error {

@@ -59,6 +59,7 @@ func (r *restore) handleSkipped(ctx context.Context, f *checker, c *checkedCatal
 		name := fmt.Sprintf("%s (%s)", b, blobFile(b.ref.Digest))
 		if m.Record.IsOwn() {
 			r.report.DamagedPrivate = append(r.report.DamagedPrivate, name)
+			r.report.withoutBlob = append(r.report.withoutBlob, b.module)
 		} else {
 			r.report.Damaged = append(r.report.Damaged, name)
 		}

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"time"
 
+	"golang.org/x/mod/module"
+
 	"modmirror/mirror/base/disk"
 	"modmirror/mirror/base/printable"
 	"modmirror/mirror/base/units"
@@ -20,6 +22,11 @@ type RestoreReport struct {
 	Cluster  string   `json:"cluster"`
 	Manifest Manifest `json:"manifest"`
 	Replaced string   `json:"replaced,omitempty"` // directory with the files of the replaced mirror
+	// Repeated is nil if there is no old data of this mirror, or if the operator has chosen to go back.
+	Repeated  *Repeated `json:"repeated,omitempty"`
+	OldUnread []string  `json:"oldUnread,omitempty"` // the parts of the old data that cannot be read
+	// LostUploads lists the uploads whose files the restore has lost; see [RestoreReport.Err].
+	LostUploads []string `json:"lostUploads,omitempty"`
 	// Older describes the tree heads that the restore rolled back.
 	Older []string `json:"older,omitempty"`
 	// Tokens lists the tokens that the restore makes valid again, so that the operator can review
@@ -53,6 +60,8 @@ type RestoreReport struct {
 	Verify  float64         `json:"checkSeconds"`
 	Seconds float64         `json:"seconds"` // duration of the whole restore
 	audit   []catalog.Audit // entries to add to the new cluster's audit log
+
+	withoutBlob []module.Version // the versions of the restored catalog that have lost a file
 }
 
 // Print writes the report in human-readable form.
@@ -61,6 +70,7 @@ func (r RestoreReport) Print(w io.Writer) error {
 	for _, o := range r.Older {
 		fmt.Fprintf(w, "! rolled back: %s\n", o)
 	}
+	r.printOldData(w)
 	r.printTokens(w)
 	r.printRemovals(w)
 	r.printLost(w)
@@ -83,7 +93,8 @@ func (r RestoreReport) Print(w io.Writer) error {
 	}
 
 	_, err := fmt.Fprintf(w, "restored in %s (copied in %s, checked in %s): node %s of the new cluster %s\n"+
-		"start it with its usual settings and %s, and the others with empty directories\n",
+		"start it with its usual settings and %s, and the others with empty directories, "+
+		"or after modmirror cluster reset --keep-blobs\n",
 		seconds(r.Seconds), seconds(r.Copy), seconds(r.Verify), r.Node[:min(8, len(r.Node))], r.Cluster, flags)
 	return err
 }

@@ -2,6 +2,7 @@ package backup
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,16 +12,18 @@ import (
 	"strings"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/printable"
 	"modmirror/replicate/catalog"
 )
 
 // refuseRollback returns an error if the restore would roll a checksum database back to an older
 // tree head or lose evidence of a fork. The operator can override this by giving a reason, which is
-// recorded in the audit log. Without a reason, it first tries to keep each [newerHead].
+// recorded in the audit log. Without a reason, it first tries to keep each [newerHead]. Damage in
+// the old data needs no reason, because a restore is its remedy.
 func (r *restore) refuseRollback(ctx context.Context, c *checkedCatalog, note restoreNote) error {
-	var rollbacks []string
+	var rollbacks, byDamage []string
 	if note.ReadError != "" {
-		rollbacks = append(rollbacks, "the tree heads of the existing mirror are unknown: "+note.ReadError)
+		byDamage = append(byDamage, "the tree heads of the existing mirror are unknown: "+note.ReadError)
 	}
 	for _, old := range note.Heads {
 		why, err := c.whyBehind(ctx, old)
@@ -37,7 +40,8 @@ func (r *restore) refuseRollback(ctx context.Context, c *checkedCatalog, note re
 			if errors.Is(err, errContradicts) {
 				return fmt.Errorf("%s: %w: the history has forked: %w", old.Name, err, artifact.ErrVerification)
 			}
-			why += ", and the newer head cannot be kept: " + err.Error()
+			byDamage = append(byDamage, why+", and the newer head cannot be kept: "+err.Error())
+			continue
 		}
 		if why != "" {
 			rollbacks = append(rollbacks, why)
@@ -50,19 +54,19 @@ func (r *restore) refuseRollback(ctx context.Context, c *checkedCatalog, note re
 	}
 	rollbacks = append(rollbacks, lostForks...)
 
-	if len(rollbacks) == 0 {
-		return nil
-	}
-	if r.Reason == "" {
+	if len(rollbacks) > 0 && r.Reason == "" {
 		return fmt.Errorf("the backup is older than this mirror: a tree head would go back (%s). Use a newer backup, "+
 			"or override with --force-older-head --reason TEXT: %w",
 			strings.Join(rollbacks, "; "), artifact.ErrVerification)
 	}
 
-	r.report.Older = rollbacks
-	r.report.audit = append(r.report.audit,
-		r.Audit(catalog.ActionRestoreOlderHead, r.Reason+" ("+strings.Join(rollbacks, "; ")+")"))
-	return nil
+	r.report.Older = slices.Concat(rollbacks, byDamage)
+	if len(r.report.Older) > 0 {
+		reason := cmp.Or(r.Reason, "the old data is damaged") + " (" + strings.Join(r.report.Older, "; ") + ")"
+		r.report.audit = append(r.report.audit,
+			r.Audit(catalog.ActionRestoreOlderHead, printable.Truncate(reason, catalog.MaxAuditReason/2)))
+	}
+	return ctx.Err()
 }
 
 // whyBehind explains why restoring c would roll back the existing mirror's tree head, or returns ""

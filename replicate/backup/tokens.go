@@ -6,11 +6,13 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"io"
+	"slices"
 	"time"
 
 	"modmirror/mirror/base/printable"
 	"modmirror/replicate"
 	"modmirror/replicate/catalog"
+	"modmirror/replicate/history"
 )
 
 // RestoredToken is a read token that becomes valid again when the backup is restored.
@@ -25,8 +27,8 @@ type RestoredToken struct {
 // listLostChanges adds to the report the tokens that the restore makes valid again. If a later
 // catalog than c is readable, it also lists the revocations, removals, blocks and policy that the
 // restore undoes. Such a catalog can come from the end of a continuous backup, or from the mirror
-// that is being replaced.
-func (r *restore) listLostChanges(ctx context.Context, src restoreSource, c *checkedCatalog, note restoreNote) error {
+// that is being replaced, unless the restore has repeated its changes.
+func (r *restore) listLostChanges(ctx context.Context, src restoreSource, c *checkedCatalog) error {
 	var later *replicate.Catalog
 	// If we can see every change made after the restore point, only the tokens revoked since then
 	// need reporting. Otherwise the operator must review all tokens.
@@ -36,17 +38,16 @@ func (r *restore) listLostChanges(ctx context.Context, src restoreSource, c *che
 		later, allChangesKnown = s.latestCatalog, s.latestErr == nil
 	}
 
-	if note.Aside != "" {
-		// Ignore an unreadable catalog, since its damage may be the very reason for the restore.
-		if replaced, err := OpenCatalog(r.report.Replaced); err == nil {
-			defer replaced.Close() // opened read-only, so the error can be ignored
-			ahead, sameCluster := compareStates(ctx, replaced, cmp.Or(later, c.Catalog))
-			if !isContinuous || ahead {
-				later = replaced
-			}
-			// If the replaced mirror has a different cluster ID, it may have changes that never
-			// reached the bucket.
-			allChangesKnown = allChangesKnown && sameCluster
+	if r.old != nil {
+		ahead, sameCluster := compareStates(ctx, r.old, cmp.Or(later, c.Catalog))
+		// If the replaced mirror has a different cluster ID, it may have changes that never
+		// reached the bucket.
+		allChangesKnown = allChangesKnown && sameCluster
+
+		if rep := r.report.Repeated; rep != nil {
+			allChangesKnown = allChangesKnown || rep.isComplete
+		} else if !isContinuous || ahead {
+			later = r.old
 		}
 	}
 
@@ -59,7 +60,8 @@ func (r *restore) listLostChanges(ctx context.Context, src restoreSource, c *che
 
 	return c.EachToken(ctx, func(t catalog.Token) {
 		revoked := laterTokens != nil && !laterTokens[t.Hash]
-		if !t.Expired(time.Now()) && (revoked || !allChangesKnown) {
+		isEnded := t.Expired(time.Now()) || r.report.keepsRevoked(t)
+		if !isEnded && (revoked || !allChangesKnown) {
 			r.report.Tokens = append(r.report.Tokens, RestoredToken{
 				Name:    cmp.Or(t.Name, t.Owner),
 				ID:      t.ID(),
@@ -68,6 +70,13 @@ func (r *restore) listLostChanges(ctx context.Context, src restoreSource, c *che
 				Revoked: revoked,
 			})
 		}
+	})
+}
+
+// keepsRevoked reports whether the restore has repeated the revocation of t.
+func (r RestoreReport) keepsRevoked(t catalog.Token) bool {
+	return r.Repeated != nil && slices.ContainsFunc(r.Repeated.Rules.Tokens, func(revoked history.Token) bool {
+		return revoked.ID == t.ID()
 	})
 }
 

@@ -92,7 +92,7 @@ func TestRestoreOverExistingVolumes(t *testing.T) {
 
 	s.stopThree()
 	s.wantContains(s.drill(), "cannot compare the backup")
-	s.wantContains(s.follow(restoreOver, "restoreTo"), "revoked after the backup: token leaked")
+	s.wantContains(s.follow(restoreOver, "restoreTo"), "kept from the old data: token revoked: leaked")
 	s.resumeThree()
 	s.wantWorking()
 	s.wantContains(s.drill(), drillPassed)

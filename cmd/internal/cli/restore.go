@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -25,6 +26,7 @@ type restoreRun struct {
 	check      bool
 	list       bool
 	force      bool
+	allowLoss  bool
 	sumDBs     []string
 	identities []string
 	tempDir    string
@@ -48,16 +50,18 @@ If that has more versions or tokens, restore refuses, unless you set --generatio
 --force-older-head.
 
 Restore names the private versions that it loses, and pins their hashes, so that only the same files
-can be published again. It warns if the backup's cluster still runs.
+can be published again. If it loses an upload, it restores the rest, and the exit code is 1. It warns
+if the backup's cluster still runs.
 
 Restore verifies the catalog, the hashes of every file, the signed tree heads and all proofs. The
 checksum databases of the backup must match --sumdb, or else that of the node on this machine.
 From a directory or unencrypted bucket, it names damaged public zips, which the node fetches again.
 To go on without a damaged private zip, set --force-older-head and --reason.
 
-With --replace, existing data moves into a subdirectory. If that data has a newer tree head of a
-public checksum database, restore keeps the head. It refuses if it cannot prove that the head extends
-the backup's. To go back to the backup's head, set --force-older-head and --reason.
+With --replace, existing data moves into a subdirectory. Restore keeps its download history, and
+repeats its later revocations, removals, malware blocks and policy. With --at or --generation, it
+only names them. It also keeps a newer tree head of a public checksum database, unless you set
+--force-older-head and --reason. If the existing data is damaged, restore says what it cannot read.
 
 With --check, the command only tests the backup. It restores into a temporary directory, starts an
 offline mirror there, verifies its responses, and removes the directory. It also checks that the
@@ -67,7 +71,7 @@ or at --peer.
 A private checksum database without --own-sumdb-bucket fails the check, because a restore loses its
 name. To accept that loss, set --force-older-head and --reason.`,
 		Example: `  modmirror restore /backups/modmirror --check
-  modmirror restore /backups/modmirror --data-dir /var/lib/modmirror
+  modmirror restore /backups/modmirror --replace --data-dir /var/lib/modmirror
   modmirror restore s3://acme-modmirror/prod --at '2h ago' --data-dir /var/lib/modmirror`,
 		Args: cobra.ExactArgs(1),
 	}
@@ -75,7 +79,7 @@ name. To accept that loss, set --force-older-head and --reason.`,
 	r := &restoreRun{build: build}
 	fs := cmd.Flags()
 	fs.StringVar(&r.opts.Dir, "data-dir", config.DefaultDataDir,
-		"restore into this `directory`, which must be empty or absent")
+		"restore into this `directory`, which must be empty or absent unless you set --replace")
 	fs.StringVar(&r.opts.Generation, "generation", "",
 		"`name` of the generation in a backup directory (default: the newest)")
 	fs.StringVar(&r.at, "at", "",
@@ -85,7 +89,9 @@ name. To accept that loss, set --force-older-head and --reason.`,
 	fs.StringSliceVar(&r.sumDBs, "sumdb", []string{"sum.golang.org"},
 		"trusted checksum `databases`, as for modmirror serve")
 	fs.StringSliceVar(&r.identities, "identity", nil, "decrypt with the age or SSH private key in this `file`")
-	fs.BoolVar(&r.opts.Replace, "replace", false, "move existing data in --data-dir aside")
+	fs.BoolVar(&r.opts.Replace, "replace", false,
+		"move existing data in --data-dir aside, and keep its later revocations, removals and policy")
+	fs.BoolVar(&r.allowLoss, "allow-loss", false, "exit with 0 even if uploads are lost")
 	fs.BoolVar(&r.force, "force-older-head", false,
 		"restore even if the replaced data has a newer tree head, or the bucket has newer versions")
 	fs.StringVar(&r.opts.Reason, "reason", "", "`text` for the audit log; required with --force-older-head")
@@ -132,7 +138,10 @@ func (r *restoreRun) restore(cmd *cobra.Command) error {
 
 	err = r.out.report(report)
 	r.warnIfRunning(cmd.Context(), cmd.Flags(), report)
-	return err
+	if r.allowLoss {
+		return err
+	}
+	return errors.Join(err, report.Err())
 }
 
 // checkFlags rejects invalid combinations of flags.

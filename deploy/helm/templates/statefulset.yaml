@@ -111,7 +111,13 @@ spec:
         {{- range .Values.backup.restoreArgs }}
         - {{ quote . }}
         {{- end }}
-      env: {{ toJson .Values.env }}
+      env:
+        # With the exit code 1, the node would never start, and a retry would replace the report in the log.
+        # This is a variable, because the image of an earlier release rejects the flag.
+        - {name: MODMIRROR_ALLOW_LOSS, value: "true"}
+        {{- range .Values.env }}
+        - {{ toJson . }}
+        {{- end }}
       volumeMounts:
         {{- include "modmirror.configMounts" . | nindent 8 }}
         - {name: data, mountPath: /data}

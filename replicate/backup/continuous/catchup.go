@@ -3,12 +3,9 @@ package continuous
 import (
 	"context"
 	"errors"
-	"io/fs"
 	"time"
 
-	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/task"
-	"modmirror/replicate/catalog"
 	"modmirror/replicate/history"
 )
 
@@ -213,31 +210,11 @@ const bucketActor = "the backup in the bucket"
 // that this cluster must adopt from the owner of the prefix.
 func (w *Writer) commitRestrictions(ctx context.Context, owner comparison) error {
 	replica, adopt := w.config.Replica, owner.Adopt
-	for _, t := range adopt.Tokens {
-		var err error
-		if t.Owner == "" {
-			err = replica.Tokens.RevokeToken(ctx, t.ID, bucketActor)
-		} else {
-			err = replica.Tokens.RevokeOwned(ctx, t.Owner, t.ID, bucketActor)
-		}
-		if err != nil && !errors.Is(err, fs.ErrNotExist) { // revoking its parent may have revoked it already
-			return err
-		}
+	policy, err := replica.Policies.Policy(ctx, latestPolicy)
+	if err != nil {
+		return err
 	}
-
-	for _, r := range adopt.Removals {
-		if _, err := replica.Retention.Remove(ctx, r); err != nil {
-			return err
-		}
-	}
-
-	for _, b := range adopt.Blocks {
-		if err := replica.Blocks.Block(ctx, b); err != nil {
-			return err
-		}
-	}
-
-	if err := w.commitPolicy(ctx, adopt.Policy); err != nil {
+	if err := replica.Proposer.Repeat(ctx, adopt.Commands(bucketActor, replica.Now(), policy.Version)); err != nil {
 		return err
 	}
 
@@ -248,19 +225,4 @@ func (w *Writer) commitRestrictions(ctx context.Context, owner comparison) error
 			"blocked", len(adopt.Blocks), "policy", adopt.Policy.Version)
 	}
 	return nil
-}
-
-// commitPolicy commits p as this cluster's next policy version, unless p is the zero Policy.
-func (w *Writer) commitPolicy(ctx context.Context, p artifact.Policy) error {
-	policies := w.config.Replica.Policies
-	current, err := policies.Policy(ctx, latestPolicy)
-	if err != nil || p.Version == 0 {
-		return err
-	}
-
-	c := catalog.PolicyCommand{Version: current.Version + 1, By: p.By, Text: p.Text}
-	for _, rule := range p.Rules {
-		c.Keys = append(c.Keys, rule.Key)
-	}
-	return policies.Apply(ctx, c)
 }

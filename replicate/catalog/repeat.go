@@ -1,0 +1,48 @@
+package catalog
+
+import (
+	"errors"
+	"io/fs"
+	"time"
+)
+
+// Repeat applies commands to the restored catalog at path, before [Refound]. They repeat changes
+// that the backup lacks. A policy among them gets policyTime, so that no earlier policy in a bucket
+// looks newer.
+func Repeat(path string, commands []Command, now, policyTime time.Time) error {
+	if len(commands) == 0 {
+		return nil
+	}
+
+	c := New(path, nil)
+	if err := c.Open(openReadWrite); err != nil {
+		return err
+	}
+
+	err := c.Update(func(tx Tx) error {
+		clock, err := tx.clock()
+		if err != nil {
+			return err
+		}
+		err = errors.Join(tx.setSuccessorLevel(), tx.setClock(max(clock, policyTime.UnixMicro())))
+		if err := errors.Join(err, tx.skipAuditNumbers(now)); err != nil {
+			return err
+		}
+
+		for _, command := range commands {
+			result, err := tx.apply(command)
+			if err != nil {
+				return err
+			}
+			if result.Err != nil && !IsMoot(result.Err) {
+				return result.Err
+			}
+		}
+		return nil
+	})
+	return errors.Join(err, c.Close())
+}
+
+// IsMoot reports whether a repeated command was refused only because it has nothing to change, such
+// as the revocation of a token that has ended with its parent.
+func IsMoot(refusal error) bool { return errors.Is(refusal, fs.ErrNotExist) }
