@@ -112,7 +112,7 @@ func TestPolicyWithTheGoCommand(t *testing.T) {
 	s.WaitStatus(c.Process, policyLib+"v1.0.1.zip", 200)
 }
 
-func TestRestoreReportsALostPolicy(t *testing.T) {
+func TestRestoreKeepsALaterPolicy(t *testing.T) {
 	t.Parallel()
 	s := harness.PolicySite{Cluster: harness.NewCluster(t, 1)}
 	s.Nodes[0].Extra = append(s.Nodes[0].Extra, "--bootstrap-expect=1")
@@ -122,7 +122,7 @@ func TestRestoreReportsALostPolicy(t *testing.T) {
 	s.MustRun(s.ArgsFor(n, "backup", backup)...)
 	s.MustRun(s.ArgsFor(n, "policy", "apply", s.Write("policy.yaml", "rules: [{deny: example.com}]"))...)
 	s.MustStop(n.Process)
-	s.WantContains(s.MustRun(restoreArgs(s.Cluster.Site, backup, n.Dir, "--replace")...), "policy 1 of the replaced mirror is no longer in force")
+	s.WantContains(s.MustRun(restoreArgs(s.Cluster.Site, backup, n.Dir, "--replace")...), "kept from the old data: policy 1")
 }
 
 func TestPolicyCommandsSayWhatChanges(t *testing.T) {

@@ -112,7 +112,7 @@ func TestRemoveVersion(t *testing.T) {
 	s.MustRun(internal("backup", after)...)
 	s.MustRun("restore", after, "--check", "--sumdb", s.DB.Key())
 	s.MustRun(restoreArgs(s.Site, after, s.Data)...)
-	prints("repeat modmirror remove "+bad.String(), restoreArgs(s.Site, before, s.Data, "--replace")...)
+	prints("kept from the old data: version removed: "+bad.String(), restoreArgs(s.Site, before, s.Data, "--replace")...)
 
 	prints("allowed again", internal("remove", bad.String(), "--undo", "--reason", "false alarm")...)
 	s.WaitStatus(asked.Process, harness.ArtifactPath(bad, artifact.Zip), 200)
