@@ -24,7 +24,31 @@ func (c *Garbage) flags(fs *pflag.FlagSet) {
 	fs.DurationVar(&c.Every, "gc-every", 6*time.Hour,
 		"how often unreferenced blobs are collected; 0: only on modmirror gc")
 	fs.DurationVar(&c.TrashKeep, "trash-keep", 7*24*time.Hour,
-		"how long collected blobs stay in the trash, unless the disk is low")
+		"how long collected blobs stay in the trash, unless the disk is low; if unset, at least --bucket-keep")
+}
+
+// extendTrashKeep raises an unset --trash-keep to --bucket-keep, because a restore to an earlier
+// time needs the zips that were removed since.
+func extendTrashKeep(fs *pflag.FlagSet) error {
+	trash, window, bucket := fs.Lookup("trash-keep"), fs.Lookup("bucket-keep"), fs.Lookup("bucket")
+	if trash == nil || window == nil || bucket == nil {
+		return nil
+	}
+	if Source(trash) != FromDefault || bucket.Value.String() == "" {
+		return nil
+	}
+
+	trashKeep, trashErr := fs.GetDuration(trash.Name)
+	bucketKeep, bucketErr := fs.GetDuration(window.Name)
+	if err := errors.Join(trashErr, bucketErr); err != nil {
+		return err
+	}
+	if bucketKeep <= trashKeep {
+		return nil
+	}
+
+	SetSource(trash, window.Name)
+	return trash.Value.Set(bucketKeep.String())
 }
 
 func (c *Garbage) validate() error {

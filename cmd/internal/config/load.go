@@ -47,7 +47,13 @@ func Load(fs *pflag.FlagSet, declareAll func(*pflag.FlagSet)) error {
 	if err := SetFromEnv(fs); err != nil {
 		return err
 	}
+	if err := loadFile(fs, declareAll); err != nil {
+		return err
+	}
+	return extendTrashKeep(fs)
+}
 
+func loadFile(fs *pflag.FlagSet, declareAll func(*pflag.FlagSet)) error {
 	f := fs.Lookup("config")
 	if f == nil || f.Value.String() == "" {
 		return nil
