@@ -5,12 +5,10 @@ package e2e
 import (
 	"archive/zip"
 	"bytes"
-	"errors"
 	"fmt"
 	"io"
 	"net/http"
 	"net/http/httptest"
-	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -171,14 +169,8 @@ func TestLostLedgerGivesNoAllClear(t *testing.T) {
 	})
 
 	s.Subtest("a copy of the ledger ends the loss", func(t *testing.T) {
+		s.MustRun(s.ArgsFor(a, "import", filepath.Join(lost.Dir, "ledger"))...)
 		s.MustStop(a.Process)
-		own, ownErr := os.ReadFile(filepath.Join(a.Dir, "ledger/rows"))
-		copied, copyErr := os.ReadFile(filepath.Join(lost.Dir, "ledger/rows"))
-		writeErr := os.WriteFile(filepath.Join(a.Dir, "ledger/rows"), append(own, copied...), 0o600)
-		if err := errors.Join(ownErr, copyErr, writeErr); err != nil {
-			t.Fatal(err)
-		}
-
 		s.StartNodes(a)
 		waitOutput(0, "Bad +v1.0.0 +127.0.0.1", "affected", "--malicious")
 	})
@@ -211,4 +203,20 @@ func TestRestoreGivesNoAllClear(t *testing.T) {
 	if err != nil || !strings.Contains(notes, "was restored") {
 		t.Errorf("policy test: %v, %q; want success, and a note about the restore", err, notes)
 	}
+}
+
+func TestRemovedNodeHandsOverItsLedger(t *testing.T) {
+	t.Parallel()
+	s := harness.NewCluster(t, 3)
+	lib := s.Add("example.com/lib@v1.0.0\n")
+	s.StartNodes()
+	s.WaitVoters(3)
+	leader := s.WaitLeader()
+	leaving := s.Nodes[(slices.Index(s.Nodes, leader)+1)%3]
+	s.WantStatus(leaving.Process, zipAt(lib), 200)
+	s.WaitInSync()
+
+	s.WantContains(s.MustRun(s.ArgsFor(leader, "cluster", "remove", leaving.Name, "--yes")...), "taken over")
+	s.MustRun(s.ArgsFor(leader, "import", filepath.Join(leaving.Dir, "ledger"))...) // it must change nothing
+	s.WantContains(s.MustRun(s.ArgsFor(leader, "who", lib.Path, "--json")...), "127.0.0.1", `"count": 1`)
 }

@@ -30,6 +30,11 @@ type MemberChange struct {
 	By   string `json:"by,omitempty"`
 }
 
+// MemberRemoved is the response to the removal of a member. Older releases respond with plain text.
+type MemberRemoved struct {
+	LedgerKept bool `json:"ledgerKept"` // the leader has taken over its download history
+}
+
 // ScrubRequest is the body of POST /v1/scrub.
 type ScrubRequest struct {
 	Speed int64 `json:"speed"` // in bytes per second; 0 means unlimited

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"encoding/json"
 	"fmt"
 	"io"
 	"slices"
@@ -37,8 +38,8 @@ operator promotes it. If fewer than --voters remain, the leader promotes another
 run modmirror cluster reset --keep-blobs there. The command refuses while a remaining voter lacks
 committed data, because the member might have the only copy.
 
-The member's download history is not replicated, so modmirror who no longer shows it. To keep it,
-save the directory ledger from the member's data directory, and follow docs/cluster.md#copy-a-ledger.
+If the member responds, the leader takes over its download history. Otherwise, run modmirror import
+on the directory ledger from its data directory, or modmirror who no longer shows its clients.
 
 If the member runs a second history, the command also decides against that history, and first lists
 the changes that are lost with it. To decide against one that no member runs, give its cluster id.`),
@@ -147,10 +148,22 @@ first four or more characters of an id.`,
 		}
 
 		req := api.MemberChange{Verb: verb, ID: member.ID, By: client.Actor()}
-		if _, err := api.ChangeMembers.Call(cmd.Context(), node, req); err != nil {
+		response, err := api.ChangeMembers.Call(cmd.Context(), node, req)
+		if err != nil {
 			return err
 		}
+
 		done := object{"change": verb, "id": member.ID, "name": member.Name, "voters": change.after.Voters, "alive": change.after.Alive}
+		if verb == "remove" {
+			var removed api.MemberRemoved
+			_ = json.Unmarshal(response, &removed) // an older leader responds with text, and keeps no ledger
+			done["ledgerKept"] = removed.LedgerKept
+			if removed.LedgerKept {
+				fmt.Fprintf(out, "the leader has taken over the download history of %s\n", member.Name)
+			} else if member.Alive {
+				change.printLedgerLoss(out)
+			}
+		}
 		return out.result(done, "done: %s\n", change.after)
 	}
 	return cmd

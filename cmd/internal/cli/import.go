@@ -19,6 +19,7 @@ import (
 	"modmirror/mirror/base/credential"
 	"modmirror/mirror/base/report/progress"
 	"modmirror/mirror/fetch"
+	"modmirror/mirror/guard/ledger"
 	"modmirror/mirror/warm/modlist"
 	"modmirror/replicate/backup"
 )
@@ -61,6 +62,8 @@ per 1,000 objects, and three per new or private version.
 Bundles from modmirror export carry their own proofs, so a mirror with --offline accepts them. Their
 public modules need no key. Everything else needs --exporter-key. --dry-run checks bundles without a
 mirror.
+
+If DIR is the directory ledger of a former node, import copies its download history instead.
 
 The exit code is 1 if a version was left out or a hash differs.`,
 		Example: `  modmirror import /var/lib/athens --go-sum ~/src --dry-run
@@ -133,6 +136,10 @@ func (c *importRun) run(cmd *cobra.Command, args []string) error {
 	ids, err := backup.ParseIdentities(c.identities)
 	if err != nil {
 		return err
+	}
+
+	if len(args) == 1 && ledger.IsDir(args[0]) {
+		return c.importLedger(cmd.Context(), args[0])
 	}
 
 	c.bar = progress.New(cmd.ErrOrStderr())

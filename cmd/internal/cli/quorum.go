@@ -65,9 +65,13 @@ func (c memberChange) print(w io.Writer) {
 		fmt.Fprintf(w, "  note   %s is running: it will leave the cluster, and can rejoin only after modmirror cluster reset --keep-blobs\n",
 			c.member.Name)
 	}
-	if c.verb == "remove" {
-		fmt.Fprintf(w, "  note   the cluster loses the download history of %s, which is in ledger/ in its data directory\n",
-			c.member.Name)
-		fmt.Fprintln(w, "         to keep it, save that directory, and follow docs/cluster.md#copy-a-ledger")
+	if c.verb == "remove" && !c.member.Alive {
+		c.printLedgerLoss(w)
 	}
+}
+
+func (c memberChange) printLedgerLoss(w io.Writer) {
+	fmt.Fprintf(w, "  note   the cluster loses the download history of %s, which is in ledger/ in its data directory\n",
+		c.member.Name)
+	fmt.Fprintln(w, "         to keep it, copy that directory to another node, and run modmirror import on it there")
 }

@@ -67,8 +67,6 @@ func TestChangeIsExplained(t *testing.T) {
   after  2 voters, 2 alive; the quorum is 2: no more may fail
   note   an even number of voters survives no more failures than one fewer: 1 or 3 are better
   note   n3 is running: it will leave the cluster, and can rejoin only after modmirror cluster reset --keep-blobs
-  note   the cluster loses the download history of n3, which is in ledger/ in its data directory
-         to keep it, save that directory, and follow docs/cluster.md#copy-a-ledger
 `
 	if out.String() != want {
 		t.Errorf("got\n%s\nwant\n%s", out.String(), want)

@@ -43,7 +43,7 @@ func (o operator) listHistories(api.Request, api.None) ([]history.Rival, error) 
 
 // remove removes a member, and decides against the histories that its machine runs. If the id is
 // that of a second history, it only decides against that one.
-func (o operator) remove(ctx context.Context, change api.MemberChange) error {
+func (o operator) remove(ctx context.Context, change api.MemberChange) (removed api.MemberRemoved, err error) {
 	replica := o.n.replica
 	var member peer.Member
 	for _, m := range o.n.members.Others() {
@@ -60,8 +60,11 @@ func (o operator) remove(ctx context.Context, change api.MemberChange) error {
 	}
 
 	if !slices.Contains(rejected, change.ID) {
-		if err := replica.Membership.Remove(ctx, change.ID); err != nil {
-			return err
+		whileAlive, cancel := o.n.members.WhileAlive(ctx, member)
+		defer cancel()
+		remove := func() error { return replica.Membership.Remove(ctx, change.ID) }
+		if removed.LedgerKept, err = o.n.ledger.TakeOver(ctx, whileAlive, member, remove); err != nil {
+			return removed, err
 		}
 		o.n.membership.Link.Drop(change.ID)
 	}
@@ -73,14 +76,14 @@ func (o operator) remove(ctx context.Context, change api.MemberChange) error {
 			Reason: fmt.Sprintf("cluster %.64q", id),
 		}
 		if err := replica.Histories.Reject(ctx, id, entry); err != nil {
-			return fmt.Errorf("the second history is not given up yet; run modmirror cluster remove %s: %w",
+			return removed, fmt.Errorf("the second history is not given up yet; run modmirror cluster remove %s: %w",
 				history.ShortID(id), err)
 		}
 	}
 	if len(rejected) > 0 {
 		o.awaitDecision(ctx)
 	}
-	return nil
+	return removed, nil
 }
 
 // takeOver decides against the history that writes to the bucket.

@@ -29,7 +29,11 @@ func (o operator) changeMembers(r api.Request, change api.MemberChange) ([]byte,
 	case "demote":
 		err = replica.Membership.Demote(ctx, change.ID)
 	case "remove":
-		err = o.remove(ctx, change)
+		removed, err := o.remove(ctx, change)
+		if err != nil {
+			return nil, err
+		}
+		return json.Marshal(removed)
 	case "transfer":
 		err = replica.Handover.Transfer(ctx, change.ID)
 		if err == nil {

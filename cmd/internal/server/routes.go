@@ -299,6 +299,8 @@ func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 		handle(api.NoteBackup, atFullEdge, n.website.Usage.NoteBackup),
 		handle(website.PeerUsage, atFullEdge, n.website.Usage.AnswerPeer),
 		handle(ledger.PeerLedger, atFullEdge, n.ledger.AnswerPeer),
+		handle(ledger.ExportLedger, atFullEdge, n.ledger.Export),
+		handle(ledger.ImportLedger, atFullEdge, n.ledger.Import),
 		handle(requests.PeerRequests, atFullEdge, requestLists.AnswerPeer),
 		handleHTTP(advisories.PeerFeed.Spec, atFullEdge, stream(n.rules.feeds.Send)),
 	}

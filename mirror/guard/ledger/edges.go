@@ -32,6 +32,8 @@ type edgeLedgers struct {
 	closed bool               // guarded by mu
 }
 
+var errClosed = fmt.Errorf("the ledger is closed: %w", artifact.ErrUnavailable)
+
 var instanceForm = regexp.MustCompile(`^[A-Z0-9]{8,32}$`)
 
 // IsInstance reports whether id is a well-formed ID for an edge process.
@@ -47,7 +49,7 @@ func (l *Ledger) Receive(ctx context.Context, edge, instance string, rows []Row)
 
 	edgeLedger := l.edgeLedger(edge)
 	if edgeLedger == nil {
-		return fmt.Errorf("the ledger is closed: %w", artifact.ErrUnavailable)
+		return errClosed
 	}
 	// Loading adds the saved counts to those in memory. Wait for it to finish, or the totals that
 	// we record now would be counted twice.
@@ -91,7 +93,9 @@ func (l *Ledger) edgeLedger(name string) *Ledger {
 	if e.byName[name] == nil && !e.closed {
 		c := l.config
 		c.Dir = filepath.Join(c.Dir, edgeDir+hex.EncodeToString([]byte(name)))
-		c.Size /= edgeShare
+		if name != formerMembers {
+			c.Size /= edgeShare
+		}
 		if e.byName == nil {
 			e.byName = map[string]*Ledger{}
 		}

@@ -10,7 +10,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -18,7 +17,6 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/base/disk"
-	"modmirror/mirror/base/task"
 )
 
 const (
@@ -36,11 +34,13 @@ type writer struct {
 	lines int64 // the number of lines in the file
 	// needsRewrite is true if the file must be rewritten, because it contains expired or damaged
 	// lines or because a write failed.
-	needsRewrite  bool
-	hasNamedNodes bool // whether this process has written the lines for Ledger.nodes
+	needsRewrite bool
+	namedNodes   int // for how many of Ledger.nodes this process has written a line
 }
 
-func (w *writer) path() string { return filepath.Join(w.config.Dir, "rows") }
+const fileName = "rows"
+
+func (w *writer) path() string { return filepath.Join(w.config.Dir, fileName) }
 
 // run loads the file, and then saves changes and expires old rows until ctx is done.
 func (w *writer) run(ctx context.Context) {
@@ -59,10 +59,13 @@ func (w *writer) run(ctx context.Context) {
 		case <-expiry.C:
 			w.expire()
 			continue
+		case result := <-w.saves:
+			result <- w.save(ctx)
+			continue
 		case <-w.changed:
 		case <-ctx.Done():
 			if len(w.changed) > 0 {
-				w.save(ctx)
+				_ = w.save(ctx) // it logs its error
 			}
 			return
 		}
@@ -71,7 +74,13 @@ func (w *writer) run(ctx context.Context) {
 		if w.failing.Load() {
 			wait = retryAfter
 		}
-		task.Sleep(ctx, wait)
+		select {
+		case result := <-w.saves:
+			result <- w.save(ctx)
+			continue
+		case <-time.After(wait):
+		case <-ctx.Done():
+		}
 
 		select {
 		case <-w.changed:
@@ -79,7 +88,7 @@ func (w *writer) run(ctx context.Context) {
 			// too.
 		default:
 		}
-		w.save(ctx)
+		_ = w.save(ctx) // it logs its error
 	}
 }
 
@@ -111,7 +120,7 @@ func (w *writer) expire() {
 // save appends the unsaved rows to the file, and then rewrites the file if needed. It appends first
 // because a rewrite may not finish before a shutdown times out. If the file could not be loaded
 // completely, it is never rewritten.
-func (w *writer) save(ctx context.Context) {
+func (w *writer) save(ctx context.Context) error {
 	err := w.config.CheckSpace(0)
 	if err == nil {
 		err = w.append()
@@ -132,6 +141,7 @@ func (w *writer) save(ctx context.Context) {
 	if err != nil && ctx.Err() == nil {
 		w.changed.Notify()
 	}
+	return err
 }
 
 func (w *writer) append() error {
@@ -184,11 +194,11 @@ func (w *writer) write(name string, mode int) (lines int64, err error) {
 	out := bufio.NewWriterSize(f, 64<<10) // Flush reports the first error
 	_ = out.WriteByte('\n')               // terminate any partial line left by a crash
 
-	if mode == os.O_TRUNC || !w.hasNamedNodes {
-		for _, node := range w.nodes {
+	if nodes := w.coveredNodes(); mode == os.O_TRUNC || w.namedNodes < len(nodes) {
+		for _, node := range nodes {
 			_, _ = out.Write(entry{client: node, usage: usage{count: 1}}.appendLine(nil))
 		}
-		w.hasNamedNodes = true
+		w.namedNodes = len(nodes)
 	}
 
 	takeUnsaved := func(s *slot) bool {
@@ -205,19 +215,26 @@ func (w *writer) write(name string, mode int) (lines int64, err error) {
 			lines++
 		}
 
-		// If rows have been lost, write a marker line: it has no module, and holds the time up to
-		// which the ledger is incomplete.
-		if lost := t.lostUntil(); lost > 0 {
-			mark := entry{usage: usage{last: lost, count: 1}}
-			if t.kind == Refused {
-				mark.refusedBy = "*"
-			}
-			_, _ = out.Write(mark.appendLine(nil))
+		if mark := t.lossLine(); mark != nil {
+			_, _ = out.Write(mark)
 			lines++
 		}
 	}
 
 	return lines, errors.Join(out.Flush(), f.Sync(), f.Close())
+}
+
+// lossLine returns a marker line if rows have been lost. It has no module, and holds the time up to
+// which the table is incomplete.
+func (t *table) lossLine() []byte {
+	mark := entry{usage: usage{last: t.lostUntil(), count: 1}}
+	if mark.last == 0 {
+		return nil
+	}
+	if t.kind == Refused {
+		mark.refusedBy = "*"
+	}
+	return mark.appendLine(nil)
 }
 
 // appendLine formats e into the empty slice b. The tab-separated fields are: CRC-32, first and last
@@ -307,12 +324,6 @@ func (w *writer) load(ctx context.Context) error {
 		}
 	}
 	return ctx.Err()
-}
-
-func (w *writer) addNode(id string) {
-	if id != "" && !slices.Contains(w.nodes, id) {
-		w.nodes = append(w.nodes, id)
-	}
 }
 
 // repair schedules a rewrite if the file has damaged lines or a crash truncated its last line.

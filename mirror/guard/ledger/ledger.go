@@ -23,12 +23,14 @@
 //   - The result of a query includes a warning if rows may be missing.
 //   - Rows sent by an edge (a cache in front of this mirror) are counted once, and can evict only
 //     rows of the same edge; see [Ledger.Receive].
+//   - Rows copied from a former member are counted once; see [Ledger.Import].
 package ledger
 
 import (
 	"cmp"
 	"context"
 	"log/slog"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -67,10 +69,13 @@ type Ledger struct {
 	loaded  chan struct{} // closed once the ledger file has been loaded
 	done    chan struct{} // closed when the writer goroutine exits
 	stop    context.CancelFunc
+	saves   chan chan<- error // requests to save at once
 
-	loadErr error    // set before loaded is closed
-	nodes   []string // those that the file names; set before loaded is closed
+	loadErr error // set before loaded is closed
 	failing atomic.Bool
+
+	nodesMu sync.Mutex
+	nodes   []string // those that the file names; guarded by nodesMu
 }
 
 // Row counts the requests of one client for one version.
@@ -89,7 +94,7 @@ type Row struct {
 	Others int `json:"others,omitempty"`
 
 	Edge string `json:"edge,omitempty"` // the edge that served the client, if any
-	// Instance identifies the edge process that reported the row. [Merge] clears it.
+	// Instance identifies the edge process or the node's file that counted the row. [Merge] clears it.
 	Instance string `json:"instance,omitempty"`
 }
 
@@ -121,6 +126,7 @@ func start(c Config, edge string) *Ledger {
 		loaded:  make(chan struct{}),
 		done:    make(chan struct{}),
 		stop:    stop,
+		saves:   make(chan chan<- error),
 	}
 
 	go func() {

@@ -82,7 +82,7 @@ const UnknownClient = "(unknown)"
 
 // Coverage tells which downloads a ledger has.
 type Coverage struct {
-	// Nodes are the ids of this node, and of those whose files an operator has appended to its own.
+	// Nodes are the ids of this node, and of those whose rows it has taken over.
 	Nodes []string `json:"nodes,omitempty"`
 	// LostUntil is the time up to which downloaded versions may be missing altogether.
 	LostUntil time.Time `json:"lostUntil,omitzero"`
@@ -94,7 +94,7 @@ func (l *Ledger) Coverage(ctx context.Context) (Coverage, error) {
 		return Coverage{}, err
 	}
 
-	c := Coverage{Nodes: l.nodes}
+	c := Coverage{Nodes: l.coveredNodes()}
 	for _, part := range l.allLedgers() {
 		if lost := part.fetched.lostUntil(); lost > seconds(c.LostUntil) {
 			c.LostUntil = timeOf(lost).Add(time.Second - 1) // rows have whole seconds
@@ -224,7 +224,9 @@ func (l *Ledger) visitRows(ctx context.Context, q Query, keep func(module.Versio
 			return missing, err
 		}
 		for _, warning := range part.visitOwnRows(q, wanted, visit, missing.cut) {
-			if part.edge != "" {
+			if part.edge == formerMembers {
+				warning = "rows from former members: " + warning
+			} else if part.edge != "" {
 				warning = "rows from the edge " + part.edge + ": " + warning
 			}
 			missing.warnings = append(missing.warnings, warning)
@@ -248,6 +250,11 @@ func (l *Ledger) visitOwnRows(q Query, wanted func(module.Version) bool, visit f
 		warnings = append(warnings, "the ledger file cannot be read, so rows from before the last start are missing")
 	}
 
+	edge, origin := l.edge, l.origin()
+	if edge == formerMembers {
+		edge = ""
+	}
+
 	now, _ := l.config.Now()
 	since := max(seconds(q.Since), seconds(now.Add(-l.config.Keep)))
 	for _, t := range l.tables() {
@@ -260,14 +267,14 @@ func (l *Ledger) visitOwnRows(q Query, wanted func(module.Version) bool, visit f
 				cut[e.mod] = true
 			}
 
-			instance := ""
+			instance := origin
 			if l.edge != "" {
 				// An edge's ledger stores each client as "INSTANCE CLIENT".
 				instance, e.client, _ = strings.Cut(e.client, " ")
 			}
 			if q.SelectsClient(e.client) && wanted(e.mod) {
 				r := e.row()
-				r.Edge, r.Instance = l.edge, instance
+				r.Edge, r.Instance = edge, instance
 				visit(r)
 			}
 		}
@@ -281,8 +288,8 @@ func (l *Ledger) visitOwnRows(q Query, wanted func(module.Version) bool, visit f
 	return warnings
 }
 
-// Merge combines the answers of several nodes, sorted by module, version and client. If an edge
-// process reported the same row to several nodes, only the highest count is used.
+// Merge combines the answers of several nodes, sorted by module, version and client. If several
+// nodes have the same row of an edge process or a former member, only the highest count is used.
 func Merge(answers ...Answer) Answer {
 	var all []Row
 	result := Answer{Rows: []Row{}}
@@ -310,7 +317,7 @@ func Merge(answers ...Answer) Answer {
 		total.First = timeOf(min(seconds(total.First), seconds(r.First)))
 		total.Last = timeOf(max(seconds(total.Last), seconds(r.Last)))
 
-		// The reports of one edge process are adjacent, with the highest count first.
+		// The copies of one row are adjacent, with the highest count first.
 		alreadyCounted := r.Instance != "" && r.Instance == all[i-1].Instance
 		if !alreadyCounted {
 			total.Count += r.Count

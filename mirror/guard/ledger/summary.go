@@ -46,14 +46,14 @@ func (l *Ledger) Summarize(ctx context.Context, isPrivate func(modulePath string
 			privacy[r.Module] = private
 		}
 
+		r.Instance = originOf(r)
 		if r.Refused != "" {
-			r.Instance = ""
 			refusals[private].add(r)
 			return
 		}
 
 		modules[private].addToModule(r)
-		client := Row{Client: r.Client, Edge: r.Edge, Last: r.Last, Count: r.Count}
+		client := Row{Client: r.Client, Edge: r.Edge, Instance: r.Instance, Last: r.Last, Count: r.Count}
 		clients.add(client)
 		if !private {
 			publicClients.add(client)
@@ -79,17 +79,18 @@ func MostUsed(a, b Row) int {
 // Newest orders rows by their last request, newest first.
 func Newest(a, b Row) int { return cmp.Or(b.Last.Compare(a.Last), MostUsed(a, b)) }
 
-// Combine sums and sorts the rows of the same list in the summaries of several nodes. An edge may
-// have sent the same downloads to several nodes, so only its highest count is used.
+// Combine sums and sorts the rows of the same list in the summaries of several nodes. Several nodes
+// may have the same downloads of an edge or a former member, so only the highest count is used.
 func Combine(rows []Row, order func(a, b Row) int) []Row {
 	total, seen := sums{}, map[sumKey]bool{}
 	for _, r := range slices.SortedFunc(slices.Values(rows), MostUsed) {
-		if r.Edge != "" && seen[keyOf(r)] {
+		mayBeCopy := r.Edge != "" || r.Instance != ""
+		if mayBeCopy && seen[keyOf(r)] {
 			r.Count = 0
 		}
 		seen[keyOf(r)] = true
 
-		r.Edge = ""
+		r.Edge, r.Instance = "", ""
 		total.add(r)
 	}
 	return slices.SortedFunc(maps.Values(total), order)
@@ -107,9 +108,17 @@ func SumByModule(rows []Row) []Row {
 // sums adds up the rows that differ only in their version.
 type sums map[sumKey]Row
 
-type sumKey struct{ client, module, refused, edge string }
+type sumKey struct{ client, module, refused, edge, instance string }
 
-func keyOf(r Row) sumKey { return sumKey{r.Client, r.Module, r.Refused, r.Edge} }
+func keyOf(r Row) sumKey { return sumKey{r.Client, r.Module, r.Refused, r.Edge, r.Instance} }
+
+// originOf returns the instance of a node's row. The processes of an edge are summed.
+func originOf(r Row) string {
+	if r.Edge != "" {
+		return ""
+	}
+	return r.Instance
+}
 
 func (s sums) add(r Row) {
 	newer, older := r, s[keyOf(r)]
@@ -121,7 +130,7 @@ func (s sums) add(r Row) {
 }
 
 func (s sums) addToModule(r Row) {
-	s.add(Row{Module: r.Module, Version: r.Version, Edge: r.Edge, Last: r.Last, Count: r.Count})
+	s.add(Row{Module: r.Module, Version: r.Version, Edge: r.Edge, Instance: originOf(r), Last: r.Last, Count: r.Count})
 }
 
 func (s sums) top(order func(a, b Row) int) []Row {

@@ -215,7 +215,7 @@ func (t *table) remove(s *slot) {
 func (t *table) scan(pick func(*slot) bool) iter.Seq[entry] {
 	return func(yield func(entry) bool) {
 		var batch []entry
-		for page, more := 0, true; more; page++ {
+		for page, more := uint(0), true; more; page++ {
 			batch, more = t.scanPage(page, pick, batch[:0])
 			for _, e := range batch {
 				if !yield(e) {
@@ -226,11 +226,11 @@ func (t *table) scan(pick func(*slot) bool) iter.Seq[entry] {
 	}
 }
 
-func (t *table) scanPage(page int, pick func(*slot) bool, batch []entry) (_ []entry, ok bool) {
+func (t *table) scanPage(page uint, pick func(*slot) bool, batch []entry) (_ []entry, ok bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
-	if page >= len(t.pages) {
+	if page >= uint(len(t.pages)) {
 		return nil, false
 	}
 	for i, s := range t.pages[page] {

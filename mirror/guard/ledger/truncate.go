@@ -15,7 +15,10 @@ const maxAnswer = 12 << 20
 func (r Row) size() int {
 	const overhead = 130 // field names, timestamps and the count
 	text := len(r.Edge) + len(r.Client) + len(r.Module) + len(r.Version)
-	return overhead + text + 3*len(r.Instance) + 2*len(r.Refused)
+	if r.Edge != "" { // the instance of a node's row never reaches a client
+		text += 3 * len(r.Instance)
+	}
+	return overhead + text + 2*len(r.Refused)
 }
 
 // truncation fits rows into maxAnswer bytes, in two passes: add gets all rows, and after plan, keep
