@@ -86,7 +86,7 @@ settings:
   refusals-to: >-
     The node sends a [notification](policy.md#send-refusals-elsewhere) when the policy refuses a download. `syslog://HOST` is UDP, which
     cannot show that an event was lost. `syslog+tls://` trusts the CAs of the system, and sends no client certificate.
-  ledger-size: 64 MB hold about a million rows.
+  ledger-size: 64 MB hold about a million rows. The rows that a node takes over from removed nodes have the same limit again.
   no-malware-blocks: Set it on all nodes or on none. See [malware](policy.md#malware).
   malware-recheck: >-
     With `0`, the node rechecks a module's stored versions only when the upstream refuses a request for that module as malware.
