@@ -147,6 +147,8 @@ type PersonRevoked struct {
 	// Made lists the CI tokens that the person created or rotated. They remain valid, although the
 	// person may know their secrets.
 	Made []string `json:"made"`
+	// SameName is a CI token that has the person's name. It remains valid, as do its logins.
+	SameName string `json:"sameName,omitempty"`
 
 	Confirmation
 }

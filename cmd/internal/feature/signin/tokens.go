@@ -255,6 +255,9 @@ func (s Tokens) RevokePerson(r api.Request, q api.Revocation) (api.PersonRevoked
 			spellings[t.Person()] = true
 		} else if t.Kind == catalog.CI {
 			ciTokens = append(ciTokens, t)
+			if strings.EqualFold(t.Name, person) {
+				answer.SameName = t.Name
+			}
 		}
 	})
 	if err != nil {

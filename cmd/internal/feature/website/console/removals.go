@@ -74,6 +74,9 @@ func changeRemoval(v *pageState) error {
 		v.showOutcome(layout.Bad, removal.Confirmation, "%s is %s, but %s.", all, result, removal.Warning)
 	case removal.Again:
 		v.showOutcome(layout.Note, removal.Confirmation, "%s was removed already. It now has your reason.", all)
+	case !removal.Undo && removal.Bytes == 0:
+		v.showOutcome(layout.Warn, removal.Confirmation,
+			"%s is removed, but its zip was not stored. It will not be fetched. Check the name for a typing error.", all)
 	default:
 		v.showSuccess(removal.Confirmation, "%s is %s.", all, result)
 	}

@@ -171,11 +171,19 @@ func revoke(v *pageState) error {
 		return err
 	}
 
-	if len(answer.Revoked) == 0 {
-		v.showError(layout.BadRequest("%s had no tokens or sessions; choose a name from the list", answer.Person))
-	} else {
+	switch {
+	case len(answer.Revoked) > 0:
 		v.showSuccess(answer.Confirmation, "You have revoked all tokens and sessions of %s: %d in all.",
 			answer.Person, len(answer.Revoked))
+	case answer.SameName != "":
+		v.showError(layout.BadRequest("nothing is revoked, because %s is a CI token and not a person", answer.SameName))
+	default:
+		v.showError(layout.BadRequest("%s had no tokens or sessions; choose a name from the list", answer.Person))
+	}
+
+	if answer.SameName != "" {
+		v.addNotice(layout.Warn, "The CI token %s and its logins stay valid. Revoke it in the list of tokens.",
+			answer.SameName)
 	}
 
 	v.warnOfMadeTokens("This person", answer.Made)
