@@ -98,8 +98,8 @@ func TestRefuseAllNamesAWaitingFix(t *testing.T) {
 
 			g.want(vulnerableZip, 403, "newest allowed version: v1.1.0")
 			g.wantAdviceOnPage("v1.0.0", "v1.1.0")
-			g.want(libPath+"@v/v1.1.0.zip", 200, "")
 			g.lists(libPath, listed)
+			g.want(libPath+"@v/v1.1.0.zip", 200, "")
 		})
 	}
 }
@@ -122,13 +122,26 @@ func (g *ruled) wantAdviceOnPage(refused, want string) {
 
 func TestWaitingFix(t *testing.T) {
 	for name, scenario := range map[string]func(*ruled){
-		"is served by name, and stays unlisted": func(g *ruled) {
+		"is unlisted until its zip is stored": func(g *ruled) {
 			g.want(libPath+"@v/v1.1.0.info", 200, "")
+			g.want(libPath+"@v/v1.1.0.mod", 200, "")
+			g.lists(libPath, "v1.0.0")
+			g.want(libPath+"@latest", 200, "v1.0.0")
+
 			g.want(libPath+"@v/v1.1.0.zip", 200, "")
 			for _, base := range []string{libPath, artifact.CachedOnlyPrefix + libPath} {
-				g.lists(base, "v1.0.0")
-				g.want(base+"@latest", 200, "v1.0.0")
+				g.lists(base, "v1.0.0 v1.1.0")
+				g.want(base+"@latest", 200, "v1.1.0")
 			}
+		},
+		"stays listed after the eviction of its zip": func(g *ruled) {
+			g.dropped.Store(1)
+			g.want(libPath+"@v/list", 200, "v1.1.0")
+		},
+		"changes no refusal by being stored": func(g *ruled) {
+			g.want(libPath+"@v/v1.1.0.zip", 200, "")
+			g.want(vulnerableZip, 200, "")
+			g.want("/example.com/new/@v/v1.0.0.zip", 403, "hold")
 		},
 		"is not suggested in place of a version in its cooldown": func(g *ruled) {
 			g.requiring("lib@v1.2.0")
