@@ -32,9 +32,9 @@ func TestOneFetchInAll(t *testing.T) {
 				n.want(helloPath+"v1.0.0."+k, 200, "")
 			}
 		}
-		for _, k := range []string{"info", "mod", "zip"} {
-			if got := c.up.Count(helloPath + "v1.0.0." + k); got != 1 {
-				t.Errorf("%d questions for the %s", got, k)
+		for k, want := range map[string]int{"info": 1, "mod": 0, "zip": 1} { // the zip has the go.mod
+			if got := c.up.Count(helloPath + "v1.0.0." + k); got != want {
+				t.Errorf("%d requests for the %s, want %d", got, k, want)
 			}
 		}
 	})

@@ -77,11 +77,11 @@ func TestTampered(t *testing.T) {
 func TestOnePartWrong(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newRig(t)
-		g.want(helloPath+"v1.0.0.zip", 200, "")
+		g.want(helloPath+"v1.0.0.info", 200, "")
 		g.up.Tamper(helloV, artifact.Mod, func(b []byte) []byte { return append(b, '\n') })
 		g.want(helloPath+"v1.0.0.mod", 403, "(go.mod)")
-		g.want(helloPath+"v1.0.0.zip", 200, "")
-		if man, _ := g.index.Manifest(t.Context(), helloV); !man.Mod.IsZero() || man.Zip.IsZero() {
+		g.want(helloPath+"v1.0.0.info", 200, "")
+		if man, _ := g.index.Manifest(t.Context(), helloV); !man.Mod.IsZero() || man.Info.IsZero() {
 			t.Errorf("manifest = %+v", man)
 		}
 	})

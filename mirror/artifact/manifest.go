@@ -10,7 +10,8 @@ import (
 )
 
 // Manifest is the cluster's agreed state of one module version. It starts with the record and one
-// artifact, and gains the others later, because clients need only the go.mod of most versions.
+// artifact, and gains the others later, because clients need only the go.mod of most versions. A zip
+// brings its go.mod along.
 type Manifest struct {
 	Module         module.Version
 	Record         Record // the checksum database record that proves the sums
@@ -115,6 +116,8 @@ type Publication struct {
 	Info, Mod []byte
 	// Acks tell the leader which nodes store the version's blobs. They are not committed.
 	Acks []Ack
+	// Imported is true if an operator imports the version, so that no client waits. It is not committed.
+	Imported bool
 	// Upload is set if a client has uploaded the version.
 	Upload *Provenance
 	// Head is set if the record is proven against a tree head that must be committed with it.

@@ -101,10 +101,21 @@ func (f *Fetcher) Get(ctx context.Context, req artifact.Request, man artifact.Ma
 		return a, openErr // either the artifact is open, or a fetch would not help
 	}
 
+	if isNew && k == artifact.Mod && !man.Zip.IsZero() {
+		return f.getModOfStoredZip(ctx, req, man, openErr)
+	}
+	return f.getMissing(ctx, req, man, openErr)
+}
+
+// getMissing returns an artifact that is new or lost, as openErr says.
+func (f *Fetcher) getMissing(ctx context.Context, req artifact.Request, man artifact.Manifest,
+	openErr error) (Artifact, error) {
 	if a, done, err := f.answerWithoutFetch(ctx, req, man, openErr); done {
 		return a, err
 	}
-	if isNew && req.Async && f.commitsLater(ctx, mv, k) {
+
+	mv, k := req.Module, req.Kind
+	if artifact.IsAbsent(openErr) && req.Async && f.commitsLater(ctx, mv, k) {
 		if a, err := f.getUncommitted(ctx, mv, k); !peerMayHelp(err) {
 			return a, err
 		}

@@ -2,6 +2,7 @@ package server
 
 import (
 	"cmp"
+	"context"
 
 	"golang.org/x/mod/module"
 
@@ -75,7 +76,7 @@ func (n *Node) openModules() (err error) {
 	}
 	n.later.modules = m.Parts
 	n.upkeep.collector, n.upkeep.syncer, n.upkeep.scrubber = m.Collector, m.Syncer, m.Syncer.Scrubber()
-	n.parts.onRun(m.Licences.Run)
+	n.parts.onRun(m.Licences.Run, func(ctx context.Context) { m.Fetcher.StoreMissingMods(ctx, n.isLeader) })
 	m.repacked = newRepacked(n)
 	return nil
 }

@@ -15,7 +15,8 @@
 //
 // So an artifact is either fully published or absent. A crash needs no recovery, because the next
 // request repeats the missing steps. The hashes are known before a zip is downloaded. An info or
-// go.mod is fetched during step 1 (early.go), and never causes the download of a zip.
+// go.mod is fetched during step 1 (early.go), and never causes the download of a zip. A zip is
+// committed with the go.mod that it contains (zipmod.go).
 //
 // A private version is not in any public checksum database. Its first ingest fetches go.mod, info
 // and zip together, and computes the record after step 3 (private.go). A single Raft command

@@ -6,11 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"slices"
 
 	"golang.org/x/mod/modfile"
 	"golang.org/x/mod/module"
+
+	"modmirror/mirror/artifact"
 )
 
 // Errors of [CompareMod].
@@ -24,20 +25,9 @@ var (
 // go.mod, the go command generates a one-line .mod file. In that case, CompareMod only checks that
 // mod is not a truncated copy of that line.
 func CompareMod(f io.ReaderAt, size int64, mv module.Version, mod []byte) error {
-	z, err := zip.NewReader(f, size)
+	want, inZip, err := readModInZip(f, size, mv, artifact.Mod.Limit())
 	if err != nil {
 		return err
-	}
-
-	name := mv.String() + "/go.mod"
-	// Drop all other entries, because the zip may also contain a directory named go.mod.
-	z.File = slices.DeleteFunc(z.File, func(f *zip.File) bool { return f.Name != name })
-	inZip := len(z.File) > 0
-	want := fmt.Appendf(nil, "module %s\n", modfile.AutoQuote(mv.Path))
-	if inZip {
-		if want, err = fs.ReadFile(z, name); err != nil {
-			return err
-		}
 	}
 
 	want = bytes.ReplaceAll(want, []byte("\r"), nil)
@@ -51,4 +41,33 @@ func CompareMod(f io.ReaderAt, size int64, mv module.Version, mod []byte) error 
 		return ErrModDiffers
 	}
 	return nil
+}
+
+// readModInZip returns up to limit bytes of the go.mod in a zip that has passed artifact.CheckZip. If
+// the zip has none, it returns the file that the go command generates.
+func readModInZip(f io.ReaderAt, size int64, mv module.Version, limit int64) (mod []byte, inZip bool, _ error) {
+	z, err := zip.NewReader(f, size)
+	if err != nil {
+		return nil, false, err
+	}
+
+	name := mv.String() + "/go.mod"
+	i := slices.IndexFunc(z.File, func(f *zip.File) bool { return f.Name == name })
+	if i < 0 {
+		return generatedMod(mv), false, nil
+	}
+
+	r, err := z.File[i].Open()
+	if err != nil {
+		return nil, true, err
+	}
+	defer r.Close()
+
+	mod, err = io.ReadAll(io.LimitReader(r, limit))
+	return mod, true, err
+}
+
+// generatedMod returns the .mod file of a version whose author has written no go.mod.
+func generatedMod(mv module.Version) []byte {
+	return fmt.Appendf(nil, "module %s\n", modfile.AutoQuote(mv.Path))
 }

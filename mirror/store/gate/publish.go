@@ -99,9 +99,14 @@ func (in *intake) publish(ctx context.Context) (artifact.Manifest, error) {
 // awaitPublication waits until peers have acknowledged all blobs, and returns the publication to
 // commit.
 func (in *intake) awaitPublication(ctx context.Context) (artifact.Publication, error) {
-	p := artifact.Publication{Manifest: in.man, Upload: in.upload}
-	for _, part := range append([]*intake{in}, in.siblings...) {
+	p := artifact.Publication{Manifest: in.man, Upload: in.upload, Imported: in.staged}
+	parts := append([]*intake{in}, in.siblings...)
+	for _, part := range parts {
 		part.addTo(&p)
+	}
+	in.gate.addModOfZip(ctx, &p) // while the zip is on its way to the peers
+
+	for _, part := range parts {
 		acks, err := part.awaitAcks(ctx)
 		if err != nil {
 			return p, err
