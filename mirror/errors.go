@@ -209,6 +209,9 @@ func (m *Mirror) writeError(w http.ResponseWriter, r *http.Request, id string, e
 	if branch, ok := errors.AsType[*resolve.BranchError](err); ok {
 		remedy = branch.Advice + "\n"
 	}
+	if stored, ok := errors.AsType[*storedVersionError](err); ok {
+		remedy = stored.advice()
+	}
 	if status == http.StatusUnauthorized && m.config.LoginAdvice != nil {
 		remedy = m.config.LoginAdvice(r) + "\n"
 	}

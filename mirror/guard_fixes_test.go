@@ -234,7 +234,7 @@ func TestFixableWaitsUntilItsFixIsReady(t *testing.T) {
 			const zip = libPath + "@v/v1.0.0.zip"
 			g.want(zip, 200, "")
 			g.lists(libPath, "v1.0.0 v1.1.0")
-			synctest.Wait()
+			unstore(g.index, libAt("v1.1.0"))
 			g.apply("rules: [" + rules + "]")
 			g.want("/example.com/dep/@v/v1.1.0.zip", 403, "hold")
 			g.want(artifact.CachedOnlyPrefix+zip, 403, "fixed in") // the go.mod of the fix is not known yet
@@ -322,7 +322,7 @@ func TestLookupOfAnExemptFix(t *testing.T) {
 			g.requiring("lib@v1.1.0", "dep@v1.1.0")
 			g.want(zip, 200, "")
 			g.lists(libPath, "v1.0.0 v1.1.0")
-			synctest.Wait()
+			unstore(g.index, libAt("v1.1.0"))
 
 			g.apply("rules: [{hold: '*', for: 7d, fixes: exempt}, " + fixable + "]")
 			scenario(g)

@@ -93,6 +93,8 @@ func TestRequestsReadFewVersions(t *testing.T) {
 			g := newRuled(t, freshLists, tt.option)
 			g.holdMany()
 			g.apply(tt.policy)
+			g.want(libPath+"@v/list", 200, "")
+			synctest.Wait() // the list stores a go.mod, which outdates the cached results
 
 			newest := "v1.999.0"
 			if tt.refused {

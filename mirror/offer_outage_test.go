@@ -78,8 +78,8 @@ func TestVersionsOfferedInOutage(t *testing.T) {
 	const pseudo = "v0.0.0-20200101000000-0123456789ab"
 	for name, c := range map[string]struct{ list, held, want, latest string }{
 		"nothing is held":        {"v1.0.0 v1.1.0", "", "v1.0.0 v1.1.0", "v1.1.0"},
-		"between held versions":  {"v1.0.0 v1.0.1 v1.0.2 v1.1.0", "v1.0.0 v1.0.2", "v1.0.0 v1.0.2", "v1.0.2"},
-		"the newest is held":     {"v1.0.0 v1.0.1 v1.1.0", "v1.0.0 v1.1.0", "v1.0.0 v1.1.0", "v1.1.0"},
+		"between held versions":  {"v1.0.0 v1.0.1 v1.0.2 v1.1.0", "v1.0.0 v1.0.2", "v1.0.0 v1.0.1 v1.0.2", "v1.0.2"},
+		"the newest is held":     {"v1.0.0 v1.0.1 v1.1.0", "v1.0.0 v1.1.0", "v1.0.0 v1.0.1 v1.1.0", "v1.1.0"},
 		"a held pre-release":     {"v1.0.0 v1.1.0-rc.1 v1.1.0", "v1.1.0-rc.1", "v1.1.0-rc.1", "v1.1.0-rc.1"},
 		"the first tag":          {"v1.1.0", pseudo, "", pseudo},
 		"a new major, no go.mod": {"v1.1.0 v2.0.0+incompatible", "v1.1.0", "v1.1.0", "v1.1.0"},
@@ -101,30 +101,29 @@ func TestVersionsOfferedInOutage(t *testing.T) {
 	}
 }
 
-// A failed download shows an outage while the list is fresh, or while only zips fail. The
-// retractions of the hidden version still count.
+// A failed download shows an outage while the list is fresh.
 func TestLatestAfterFailedFetch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newSources(t)
 		g.add("example.com/hello@v1.0.1\n-- go.mod --\nmodule example.com/hello\n")
-		g.add("example.com/hello@v1.1.0\n-- go.mod --\nmodule example.com/hello\nretract v1.0.1\n")
+		g.add("example.com/hello@v1.1.0\n-- go.mod --\nmodule example.com/hello\n")
 		b := newBench(t, nil, fetchtest.NewMemIndex(), func(c *setup) {
 			c.ListTTL, c.StaleWait, c.NoLookAhead = time.Hour, time.Minute, true
 			c.Checksums, c.Upstream = g.sums, g.net.proxies(g.up)
 		})
-		for _, file := range []string{"v1.0.0.mod", "v1.0.0.zip", "v1.0.1.mod", "v1.0.1.zip", "v1.1.0.mod"} {
+		for _, file := range []string{"v1.0.0.mod", "v1.0.0.zip", "v1.0.1.mod"} {
 			w := httptest.NewRecorder()
 			if b.ServeHTTP(w, httptest.NewRequest("GET", helloPath+file, nil)); w.Code != 200 {
 				t.Fatalf("%s: %d %s", file, w.Code, w.Body)
 			}
 		}
 		const list, whole = helloPath + "list", "v1.0.0\nv1.0.1\nv1.1.0\n"
-		b.want(list, 200, whole)
 		g.up.Status(helloPath+"v", 503, "")
+		b.want(list, 200, whole)
 		b.want(helloPath+"v1.1.0.zip", 503, "")
-		b.want(list, 200, "v1.0.0\n")
+		b.want(list, 200, "v1.0.0\nv1.0.1\n")
 		time.Sleep(resolve.RetryWait)
-		b.want(list, 200, "v1.0.0\n")
+		b.want(list, 200, "v1.0.0\nv1.0.1\n")
 		g.up.Heal()
 		time.Sleep(resolve.RetryWait)
 		b.want(list, 200, whole)
@@ -324,7 +323,7 @@ func TestLatestWithoutSigner(t *testing.T) {
 }
 
 // A query such as >=v1.0.0 selects the oldest version that is not retracted. The go.mod that
-// retracts is that of the newest compatible version.
+// retracts is that of the newest compatible version, which clients cannot verify here.
 func TestOutageHidesOlderRetractedVersions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newSources(t)
@@ -332,9 +331,10 @@ func TestOutageHidesOlderRetractedVersions(t *testing.T) {
 		g.add("example.com/hello@v1.1.0\n-- go.mod --\nmodule example.com/hello\nretract v1.0.0\n")
 		g.add("example.com/hello@v2.0.0+incompatible\n-- a.go --\npackage a\n")
 
+		own := &signedVersions{signed: []string{"v1.0.0", "v1.0.1"}}
 		b := newBench(t, nil, fetchtest.NewMemIndex(), func(c *setup) {
 			c.ListTTL, c.StaleWait, c.NoLookAhead = time.Hour, time.Minute, true
-			c.Checksums, c.Upstream = g.sums, g.net.proxies(g.up)
+			c.Checksums, c.Upstream, c.OwnSumDB = g.sums, g.net.proxies(g.up), own
 		})
 		for _, file := range []string{"list", "v1.0.1.mod", "v1.0.1.zip", "v1.1.0.mod"} {
 			w := httptest.NewRecorder()
@@ -343,8 +343,8 @@ func TestOutageHidesOlderRetractedVersions(t *testing.T) {
 			}
 		}
 
-		g.up.Status(helloPath+"v", 503, "")
-		b.want(helloPath+"v1.1.0.zip", 503, "")
+		synctest.Wait()
+		own.stalled = true
 		b.want(helloPath+"list", 200, "v1.0.1\n")
 	})
 }

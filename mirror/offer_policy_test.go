@@ -98,6 +98,7 @@ func TestDeniedOnEveryEndpoint(t *testing.T) {
 		g := newRuled(t)
 		g.lib("v1.0.0")
 		g.up.Alias(g.lib("v1.1.0").Path, "main", "v1.1.0")
+		g.want(libPath+"@v/v1.0.0.zip", 200, "")
 		files := []string{"v1.1.0.zip", "v1.1.0.info", "main.info"}
 		for _, pattern := range []string{"example.com/lib", "example.com/*"} {
 			g.apply("rules: []")

@@ -25,7 +25,7 @@ type sourceFault struct {
 }
 
 // healthBench is a mirror with a real upstream list, on a fake network and clock. It holds v1.0.0
-// of example.com/lib, and has listed v1.1.0 too.
+// of example.com/lib, and has listed v1.1.0 too, but lacks its go.mod.
 type healthBench struct {
 	*bench
 	rig    *rig
@@ -65,6 +65,7 @@ func runHealthTest(t *testing.T, name, goproxy string, scenario func(*testing.T,
 			b.wantStatus("/example.com/lib/@v/v1.0.0.mod", 200)
 			b.wantStatus("/example.com/lib/@v/v1.0.0.zip", 200)
 			b.want(libList, 200, libWhole)
+			unstore(b.index, libAt("v1.1.0"))
 
 			scenario(t, b)
 		})
@@ -217,15 +218,18 @@ func TestHangingSourceDelaysOnlyTheFirstClient(t *testing.T) {
 
 // The list is still fresh, and another module has met the outage.
 func TestKnownOutageAppliesToEveryModule(t *testing.T) {
-	for name, fault := range map[string]sourceFault{
-		"503":       {status: 503},
-		"refused":   {err: syscall.ECONNREFUSED},
-		"only zips": {match: ".zip", status: 503},
+	for name, c := range map[string]struct {
+		fault sourceFault
+		want  string
+	}{
+		"503":       {sourceFault{status: 503}, libHeld},
+		"refused":   {sourceFault{err: syscall.ECONNREFUSED}, libHeld},
+		"only zips": {sourceFault{match: ".zip", status: 503}, libWhole},
 	} {
 		runHealthTest(t, name, "https://a.example", func(t *testing.T, b *healthBench) {
-			b.setFaults(fault)
+			b.setFaults(c.fault)
 			b.wantStatus("/example.com/new/@v/v1.0.0.zip", 503)
-			b.wantListWithin(time.Second, libHeld)
+			b.wantListWithin(time.Second, c.want)
 
 			b.setFaults()
 			time.Sleep(time.Second)
@@ -244,8 +248,10 @@ func TestUpdatesOfUnbuiltModuleAreListedInOutage(t *testing.T) {
 		time.Sleep(time.Hour)
 
 		b.setFaults(sourceFault{err: syscall.ECONNREFUSED})
-		b.want(files+"list", 200, "v1.0.0\n")
-		b.wantStatus(files+"v1.0.0.info", 200)
+		b.want(files+"list", 200, "v1.0.0\nv1.1.0\n")
+		for _, file := range []string{"v1.0.0.info", "v1.1.0.info", "v1.1.0.mod"} {
+			b.wantStatus(files+file, 200)
+		}
 	})
 }
 

@@ -49,6 +49,7 @@ wait, and the number of requests to the source, without probes.
 
 The source has v1.0.0 and v1.1.0, and main is at COMMIT, between them. When the fault begins, v1.2.0
 is released from main. A list shows only its highest version, and an error the version that it offers.
+With a list and a stored version, the mirror also stores the go.mod of v1.1.0, except from git.
 "stale" and "outage" are the headers Modmirror-Stale and Modmirror-Outage.
 "git" is a private module from git, and "direct" a public one. All sources speak HTTP in this test.
 "busy" is a full queue at the mirror, "20s-deadline" a 503 for a caller with that deadline, and
@@ -124,12 +125,18 @@ var tableSections = []tableSection{
 			w.get(request)
 			w.start()
 		}},
+	{request: "/@v/list", state: "the list and v1.0.0, but not the go.mod of v1.1.0", only: cleanOutage,
+		prepare: func(w *tableWorld, request string) {
+			requestedBefore("v1.0.0")(w, request)
+			w.unstore("v1.1.0")
+		}},
 	{request: "/@v/list", state: "v1.0.0, a fresh list, and a failed download",
 		only: "proxy direct 10s-restart 503 silent",
 		prepare: func(w *tableWorld, request string) {
 			w.hold("v1.0.0")
 			w.beforeFault = func() {
 				w.get(request)
+				w.unstore("v1.1.0")
 				zip, _ := artifact.ParseRequest("/" + tableModule + "/@v/v1.1.0.zip")
 				w.resolver.Health.NoteFetch(zip, artifact.ErrUnavailable)
 			}
@@ -394,6 +401,11 @@ func (w *tableWorld) hold(versions ...string) {
 		w.wantOK("/@v/" + v + ".mod")
 		w.wantOK("/@v/" + v + ".zip")
 	}
+}
+
+func (w *tableWorld) unstore(version string) {
+	time.Sleep(time.Second) // for the requests in the background
+	unstore(w.index, libAt(version))
 }
 
 func (w *tableWorld) wantOK(path string) {

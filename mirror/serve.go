@@ -218,6 +218,7 @@ func (m *Mirror) serveModule(w *response, r *http.Request) error {
 		return err
 	}
 	req.CachedOnly = req.CachedOnly || artifact.FetchDisabled(r)
+	req.OnlyHeld = req.CachedOnly
 	req.Tagged = req.Module.Version == "" && r.Header.Get(artifact.TaggedHeader) != ""
 	req.Async = !needsCommit(r)
 	w.class = classOf(req)
@@ -248,9 +249,10 @@ func (m *Mirror) serveModule(w *response, r *http.Request) error {
 	c, err := m.open(m.traced(w).Context(), &w.reader, req)
 	if err != nil {
 		c.Close() // the file may be open even though there is an error
-		return err
+		return m.withStoredVersion(r.Context(), &w.reader, req, err)
 	}
 	defer c.Close()
+	m.noteServed(r.Context(), req, c)
 
 	w.outcome = c.Outcome
 	if w.uncompressed && req.Kind == artifact.Zip && !c.Uncommitted {

@@ -34,9 +34,11 @@ func TestArtifacts(t *testing.T) {
 			case "restarted":
 				g.start()
 			}
-			for kind, contentType := range map[artifact.Kind]string{
+			contentTypes := map[artifact.Kind]string{
 				artifact.Info: "application/json", artifact.Mod: "text/plain; charset=utf-8", artifact.Zip: "application/zip",
-			} {
+			}
+			for _, kind := range []artifact.Kind{artifact.Info, artifact.Mod, artifact.Zip} { // a zip would bring its go.mod
+				contentType := contentTypes[kind]
 				want := string(g.up.Artifact(helloV, kind))
 				if kind == artifact.Info {
 					b, err := artifact.CanonicalInfo([]byte(want), helloV)
@@ -279,7 +281,7 @@ func TestNegative(t *testing.T) {
 			}
 		}
 		g.add(late)
-		g.want("/example.com/late/@v/v1.0.0.zip", 200, "")   // another kind is not affected
+		g.want("/example.com/late/@v/v1.0.0.mod", 200, "")   // another kind is not affected
 		g.want("/example.com/late/@v/list", 200, "v1.0.0\n") // publishing a version clears the cached 404 of the list
 
 		time.Sleep(time.Second - 1)
@@ -294,7 +296,7 @@ func TestCachedOnly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newRig(t)
 		only := func(r *http.Request) { r.Header.Set("Disable-Module-Fetch", "true") }
-		files := []string{"@v/list", "@latest", "@v/v1.0.0.info", "@v/v1.0.0.mod", "@v/v1.0.0.zip", "@v/master.info"}
+		files := []string{"@v/v1.0.0.info", "@v/v1.0.0.mod", "@v/v1.0.0.zip", "@v/list", "@latest", "@v/master.info"}
 		for _, f := range files {
 			for _, a := range []answered{g.want("/cached-only/example.com/hello/"+f, 404, ""), g.want("/example.com/hello/"+f, 404, "", only)} {
 				if a.header.Get("Cache-Control") != "no-store" { // the answer differs without the request header
@@ -346,11 +348,11 @@ func TestOffline(t *testing.T) {
 		g := newRig(t, noLookAhead)
 		g.add("example.com/hello@v1.1.0-0.20200101000000-0123456789ab\n-- go.mod --\nmodule example.com/hello\n")
 		g.add("example.com/hello@v1.2.0\n-- go.mod --\nmodule example.com/hello\n")
-		g.want(helloPath+"list", 200, "v1.0.0\nv1.2.0\n")
 		g.want(helloPath+"v1.0.0.zip", 200, "")
 		g.want(helloPath+"v1.0.0.mod", 200, "")
 		g.want(helloPath+"v1.1.0-0.20200101000000-0123456789ab.mod", 200, "")
 		g.want(helloPath+"v1.2.0.mod", 200, "") // the go command reads it for its retractions
+		g.want(helloPath+"list", 200, "v1.0.0\nv1.2.0\n")
 		g.start(func(c *setup) { c.Upstream, c.Checksums = nil, nil })
 		before := len(g.up.Requests())
 		g.want(helloPath+"v1.0.0.zip", 200, "")

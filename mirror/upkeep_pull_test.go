@@ -295,9 +295,8 @@ func TestFollowLists(t *testing.T) {
 		mv.Version = "v1.9.0"
 		zip, mod := c.up.Sums(mv)
 		c.sums.Set(mv, zip, mod)
-		c.nodes[0].want(helloPath+"v1.9.0.mod", 200, "")
 		c.nodes[0].want(helloPath+"v1.9.0.zip", 200, "")
-		n.wantProgress(func(p upkeep.Progress) bool { return p.Watermark == 2 })
+		n.wantProgress(func(p upkeep.Progress) bool { return p.Watermark == 1 })
 		n.want(helloPath+"list", 200, "v1.0.0\nv1.9.0\n")
 	})
 }

@@ -3,6 +3,7 @@
 package e2e
 
 import (
+	"fmt"
 	"net/http"
 	"slices"
 	"testing"
@@ -12,8 +13,9 @@ import (
 	"modmirror/cmd/e2e/harness"
 )
 
-// The go command gets the newest version that it can download and verify, of a public and a private
-// module: while the upstream is down, while the signing key is missing, and without both.
+// While the upstream is down, @latest gives no older version than the mirror has listed, and the
+// error's advice works. While the signing key is missing, it gives the newest signed version of a
+// public and a private module.
 func TestLatestInOutage(t *testing.T) {
 	t.Parallel()
 	s := harness.NewCompany(t, 0)
@@ -41,8 +43,12 @@ func TestLatestInOutage(t *testing.T) {
 	}
 
 	s.Upstream.Down(true)
-	if err := s.Laptop(p.URL, nil).Run("get "+public.Path+"@latest", "v1.0.0"); err != nil {
-		t.Fatal(err)
+	err := s.Laptop(p.URL, nil).Run("get "+public.Path+"@latest", "")
+	s.WantContains(fmt.Sprint(err), "v1.1.0.zip: 503", "use the stored v1.0.0", "/cached-only")
+	for proxy, query := range map[string]string{p.URL: "@v1.0.0", p.URL + "/cached-only": "@latest"} {
+		if err := s.Laptop(proxy, nil).Run("get "+public.Path+query, "added "+public.Path+" v1.0.0"); err != nil {
+			t.Fatal(err)
+		}
 	}
 	s.WantStatus(p, "/"+public.Path+"/@v/main.info", http.StatusServiceUnavailable)
 	s.Upstream.Down(false)

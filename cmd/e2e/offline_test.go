@@ -27,8 +27,9 @@ var (
 	offlineSeeds = flag.Int("offline.seeds", 2, "the number of its seeds")
 )
 
-// After warm, the go commands of a random project work in an outage. After export, they work on an
-// offline mirror. In both cases, "go install" selects the same versions as with the upstream.
+// After warm, the go commands of a random project work in an outage, although the mirror has listed
+// newer versions whose zips it lacks. After export, they work on an offline mirror. In both cases,
+// "go install" selects the same versions as with the upstream.
 func TestProjectsBuildOffline(t *testing.T) {
 	t.Parallel()
 	for seed := *offlineFirst; seed < *offlineFirst+*offlineSeeds; seed++ {
@@ -57,6 +58,7 @@ func TestProjectsBuildOffline(t *testing.T) {
 			online := []string{"--no-look-ahead", "--upstream", p.upstream(seed%4 < 2)}
 			mirror := p.Start(online...)
 			report := p.wantExit(0, append([]string{"warm", "--server", mirror.URL}, args...)...)
+			p.listLibraries(mirror)
 			p.MustStop(mirror)
 			mirror = p.Start("--upstream", failingUpstream(t), "--retry-for", "0s")
 			check(mirror, "outage", report)
@@ -68,6 +70,20 @@ func TestProjectsBuildOffline(t *testing.T) {
 			importBundle(exitOK, p.file("bundle"), p.keyFlag())
 			check(inner, "offline", report)
 		})
+	}
+}
+
+// listLibraries requests each library's list, as a bot does. It waits until the mirror has stored the
+// latest go.mod of the libraries that have a stored zip.
+func (p *randomProject) listLibraries(mirror *harness.Process) {
+	for i := range randomLibraries {
+		latest := module.Version{Path: fmt.Sprint("ex.test/l", i), Version: fmt.Sprintf("v1.%d.0", randomVersions-1)}
+		list := "/" + latest.Path + "/@v/list"
+		p.WantStatus(mirror, list, http.StatusOK)
+
+		if status, _ := p.Get(mirror, "/cached-only"+list); status == http.StatusOK {
+			p.WaitStatus(mirror, "/cached-only"+modAt(latest), http.StatusOK)
+		}
 	}
 }
 
@@ -97,8 +113,6 @@ type randomProject struct {
 	airGap
 	rand  *rand.Rand
 	cache string // GOCACHE
-
-	versionReplacements []module.Version // the right sides of replace directives with a version on the left
 }
 
 const randomLibraries, randomVersions = 14, 4
@@ -210,11 +224,7 @@ func (p *randomProject) createModule(dir string, replaced int, directives string
 
 func (p *randomProject) replacement(library int) string {
 	old := p.pick("", p.version())
-	target := module.Version{Path: fmt.Sprint("ex.test/l", library), Version: p.version()}
-	if old != "" {
-		p.versionReplacements = append(p.versionReplacements, target)
-	}
-	return fmt.Sprintf("replace %s %s => %[1]s %[3]s\n", target.Path, old, target.Version)
+	return fmt.Sprintf("replace ex.test/l%d %s => ex.test/l%[1]d %[3]s\n", library, old, p.version())
 }
 
 func (p *randomProject) write(name, text string) {

@@ -9,15 +9,11 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
 
-	"golang.org/x/mod/module"
-
 	"modmirror/cmd/e2e/harness"
-	"modmirror/mirror/artifact/modquery"
 	"modmirror/mirror/base/retry"
 	"modmirror/mirror/upstream/git/gittest"
 )
@@ -55,13 +51,10 @@ func TestCommandsRepeatInOutage(t *testing.T) {
 				}
 			}
 
-			w.storeUnbuilt(worked)
 			w.restartWithoutSources()
 			for _, c := range worked {
 				t.Log("go", c.args)
-				if got, err := w.run(w.Nodes[1], c); w.needsUnusedReplacement(c, err) {
-					t.Log("known limit:", err)
-				} else if err != nil {
+				if got, err := w.run(w.Nodes[1], c); err != nil {
 					t.Error(err)
 				} else if got != c.want {
 					t.Errorf("go %s in the outage:\n%s\nbefore:\n%s", c.args, got, c.want)
@@ -115,38 +108,6 @@ func newOutageWorld(t *testing.T, seed uint64) *outageWorld {
 	w.StartNodes()
 	w.WaitVoters(len(w.Nodes))
 	return w
-}
-
-// storeUnbuilt downloads the versions that commands select from a list without building them. An
-// outage would hide them, as limits.md says: the mirror cannot tell such a command from "go get".
-func (w *outageWorld) storeUnbuilt(commands []outageCommand) {
-	var unbuilt []module.Version
-	for _, c := range commands {
-		_, query, hasQuery := strings.Cut(c.args, "@")
-		if hasQuery && strings.HasPrefix(c.args, "list") && !modquery.IsRevision(query) {
-			printed := strings.Fields(c.want)
-			unbuilt = append(unbuilt, module.Version{Path: printed[0], Version: printed[1]})
-		}
-	}
-
-	for _, mv := range unbuilt {
-		w.Get(w.Nodes[0].Process, modAt(mv))
-		w.Get(w.Nodes[0].Process, zipAt(mv)) // some versions from git can have no zip
-	}
-}
-
-// needsUnusedReplacement recognizes a failure that reference-limits.md describes. The go command adds
-// a replaced version to the list by itself. If an outage hides all newer ones, it reads retractions
-// from the replacement's go.mod, which the source was never asked for.
-func (w *outageWorld) needsUnusedReplacement(c outageCommand, err error) bool {
-	if err == nil || !strings.HasPrefix(c.args, "list -m -u") {
-		return false
-	}
-
-	return slices.ContainsFunc(w.versionReplacements, func(mv module.Version) bool {
-		return strings.Contains(err.Error(), "loading module retractions for "+mv.Path+"@") &&
-			strings.Contains(err.Error(), modAt(mv)+": 503")
-	})
 }
 
 func (w *outageWorld) restartWithoutSources() {
@@ -215,24 +176,14 @@ func (w *outageWorld) run(n *harness.Node, c outageCommand) (result string, _ er
 		return "", fmt.Errorf("go %s: %v\n%.2000s", c.args, err, &stderr)
 	}
 
-	switch {
-	case strings.HasPrefix(c.args, "install"):
+	result = strings.ReplaceAll(string(out), root, "")
+	if strings.HasPrefix(c.args, "install") {
 		built := builtVersion.FindAllString(stderr.String(), -1)
 		result = fmt.Sprintln(slices.Compact(slices.Sorted(slices.Values(built))))
-	case !listsUnstored.MatchString(c.args):
-		result = strings.ReplaceAll(string(out), root, "")
 	}
 	for _, name := range []string{"go.mod", "go.sum"} {
 		b, _ := os.ReadFile(filepath.Join(dir, name)) // there may be no go.sum
-		result += replacedVersion.ReplaceAllString(string(b), "$1")
+		result += string(b)
 	}
 	return result, nil
 }
-
-// replacedVersion matches the version in go.mod of a library that may be replaced. "go get -u" raises
-// it without a download, so an outage can leave it lower. go.sum shows whether the build differs.
-var replacedVersion = regexp.MustCompile(`(?m)^((?:require |\t)ex\.test/l[359]) \S+`)
-
-// listsUnstored matches the commands that print versions without downloading them. They must work,
-// but an outage hides those versions, so that "go get" does not select them.
-var listsUnstored = regexp.MustCompile(`^list .*(-u |-versions )`)

@@ -137,7 +137,7 @@ func Build(c Config) (*Parts, error) {
 	p.Blobs = transfer.NewServer(p.Puller, p.Fetcher.ReportUnreadable, c.Busy)
 	p.Prefetcher = p.newPrefetcher(c)
 	p.Filter = offer.New(offer.Config{
-		Guard: p.Guard, Resolver: p.Resolver, Fetcher: p.Fetcher,
+		Guard: p.Guard, Resolver: p.Resolver, Fetcher: p.Fetcher, Flights: p.Flights,
 		Private: c.Private, OwnSumDB: c.OwnSumDB, Blockage: blockage, Retry: p.Retry,
 	})
 	return p, nil

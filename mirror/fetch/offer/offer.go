@@ -2,7 +2,8 @@
 //
 // It applies the decisions of package guard to the GOPROXY protocol. A request for a refused info
 // or zip fails. Refused versions are removed from lists and @latest (choice.go). During an outage,
-// these also omit versions that cannot be delivered (outage.go).
+// these also omit the versions above the newest stored go.mod (outage.go). So the go.mod of the
+// latest listed version is stored in advance (latest.go).
 //
 // The filter runs after the caches of package resolve, so a change of the rules takes effect at
 // once.
@@ -21,6 +22,7 @@ import (
 	"modmirror/mirror/artifact/modquery"
 	"modmirror/mirror/auth/private"
 	"modmirror/mirror/base/fairshare"
+	"modmirror/mirror/base/flight"
 	"modmirror/mirror/base/lru"
 	"modmirror/mirror/base/retry"
 	"modmirror/mirror/base/task"
@@ -47,6 +49,7 @@ type Config struct {
 	Guard    *guard.Guard
 	Resolver *resolve.Resolver
 	Fetcher  *fetch.Fetcher
+	Flights  *flight.Group
 	Private  *private.List // if nil, all modules are public
 	OwnSumDB Signer        // nil if the cluster runs no checksum database
 	Blockage *Blockage
@@ -62,6 +65,7 @@ type Filter struct {
 	parsing   task.Semaphore                    // one slot; held while a go.mod is read and parsed
 	// longLists limits how many long version lists are filtered concurrently.
 	longLists *fairshare.Large
+	latest    latestFetches
 
 	// Results that are reused; see reuse.go.
 	allowedLists   resultCache[*resolve.Answer]
@@ -80,6 +84,7 @@ func New(c Config) *Filter {
 		goMods:    lru.New[string, modquery.GoMod](cacheBytes),
 		parsing:   make(task.Semaphore, 1),
 		longLists: fairshare.NewLarge(2),
+		latest:    newLatestFetches(c.Flights),
 
 		allowedLists:   newResultCache[*resolve.Answer](),
 		allowedHeld:    newResultCache[[]string](),

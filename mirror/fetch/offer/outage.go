@@ -18,21 +18,20 @@ import (
 	"modmirror/mirror/guard"
 )
 
-// This file keeps "go get MODULE@latest" working during an outage. Suppose that the list contains
-// v1.0.0 and v1.1.0, only v1.0.0 is stored, and the upstream is down. The go command would pick
-// v1.1.0 and fail, so the mirror temporarily omits that version.
+// This file keeps pinned commands working during an outage. Even "go install MODULE@v1.0.0" reads the
+// go.mod of the newest listed version, for its retractions. If that file is not stored and the
+// upstream is down, the command would fail, so the mirror temporarily omits that version.
 //
-// "Offered" versions are those in the upstream's answer. "Held" versions have a stored go.mod and
-// zip. "Usable" versions are those that a client can download and verify right now. Deliverable
+// It never omits a version below a stored go.mod, even if the zip is missing. A project may require
+// that version, and an error is better than a downgrade. See also latest.go.
+//
+// "Offered" versions are those in the upstream's answer. "Stored" versions have a stored go.mod.
+// "Usable" versions are those whose go.mod a client can download and verify right now. Deliverable
 // gets the answer, calls usableVersions to detect an outage, and then calls reduce to shorten the
 // answer. The individual tests for an outage are in probe.go.
 
-// Deliverable answers a list or @latest request in such a way that "go get MODULE@latest" works in
-// an outage.
-//
-// The go command picks the newest listed version, and fails if it cannot download and verify it.
-// While new versions are unavailable, Deliverable therefore omits those that the go command would
-// prefer to a stored version. New versions are unavailable if:
+// Deliverable answers a list or @latest request. While new versions are unavailable, it omits those
+// above the newest stored go.mod. New versions are unavailable if:
 //
 //   - the module's source does not respond to the request for the list or @latest,
 //   - there are signs of an outage, and a test download of the newest missing version fails,
@@ -48,6 +47,9 @@ import (
 // its next request. The caches and the catalog always keep the complete answer.
 func (f *Filter) Deliverable(ctx context.Context, req artifact.Request) (*resolve.Answer, artifact.Outcome, error) {
 	r := f.config.Resolver
+	if req.OnlyHeld {
+		return f.onlyHeld(ctx, req)
+	}
 	if req.CachedOnly || r.IsOffline() {
 		return r.ListOrLatest(ctx, req, nil)
 	}
@@ -141,28 +143,34 @@ func (f *Filter) usableVersions(ctx context.Context, req artifact.Request, a *re
 		}
 	}
 
-	offered, held := f.offeredAndHeld(ctx, req, a, inDoubt)
-	if len(held) == 0 || len(offered) == 0 {
+	offered, stored := f.offeredAndStored(ctx, req, a, inDoubt)
+	if len(stored) == 0 || len(offered) == 0 {
 		return nil, nil, nil
 	}
 
-	// Can clients download the offered versions that they may prefer to a stored one?
-	isHeld, oldest := setOf(held), slices.MinFunc(held, modquery.CompareLatest)
-	missing := filterVersions(offered, func(v string) bool {
-		return !isHeld[v] && (req.Op == artifact.OpLatest || modquery.CompareLatest(v, oldest) > 0)
-	})
+	// Can clients download the offered versions that an outage would hide?
+	_, missing := splitAtNewest(path, offered, stored)
+	if req.Op == artifact.OpLatest && !slices.Contains(stored, offered[0]) {
+		missing = offered
+	}
+
 	fetchErr := commitErr
 	if fetchErr == nil && len(missing) > 0 {
 		var staleSince time.Time
 		if stale {
 			staleSince = start
 		}
-		fetchErr = f.checkFetch(ctx, req, modquery.Newest(path, missing), staleSince)
+		tested := modquery.Newest(path, missing)
+		fetchErr = f.checkFetch(ctx, req, tested, staleSince)
+		if man, _ := f.config.Resolver.Manifest(ctx, tested); !man.Mod.IsZero() { // only zips may be failing
+			stored = append(stored, tested.Version)
+		}
 	}
 
-	downloadable := held
-	if fetchErr == nil {
-		downloadable = slices.Concat(offered, held)
+	downloadable := stored
+	isUntested := inDoubt && len(missing) == 0
+	if fetchErr == nil && !isUntested {
+		downloadable = slices.Concat(offered, stored)
 	}
 
 	// Can clients verify the versions that they download?
@@ -175,36 +183,23 @@ func (f *Filter) usableVersions(ctx context.Context, req artifact.Request, a *re
 		isSigned := func(v string) bool { return ownSumDB.IsSigned(ctx, module.Version{Path: path, Version: v}) }
 		return offered, filterVersions(downloadable, isSigned), cmp.Or(fetchErr, signErr)
 	case fetchErr != nil:
-		return offered, held, fetchErr
+		return offered, stored, fetchErr
 	}
 	return offered, nil, nil
 }
 
-// offeredAndHeld returns the versions in the answer to a list or @latest request, and the stored
-// versions that clients could use instead if those cannot be fetched. If either result is empty,
-// the answer must be sent unchanged.
-func (f *Filter) offeredAndHeld(ctx context.Context, req artifact.Request, a *resolve.Answer,
-	inDoubt bool) (offered, held []string) {
-	path := req.Module.Path
-	held, err := f.config.Resolver.Held(ctx, path, nil)
-	if err != nil {
-		return nil, nil // a catalog error is no reason to fail the request
-	}
-
-	offered = versionsIn(req.Op, a)
-	held = f.config.Fetcher.Cached(ctx, path, held)
-
-	// Most modules of a graph are never built. "go list -m -u" needs only their go.mod files.
-	if len(held) == 0 {
-		held = f.config.Resolver.WithGoMod(ctx, path)
-	}
+// offeredAndStored returns the versions in the answer to a list or @latest request, and those whose
+// go.mod is stored. If either result is empty, the answer must be sent unchanged.
+func (f *Filter) offeredAndStored(ctx context.Context, req artifact.Request, a *resolve.Answer,
+	inDoubt bool) (offered, stored []string) {
+	offered, stored = versionsIn(req.Op, a), f.config.Resolver.WithGoMod(ctx, req.Module.Path)
 
 	// Do not fall back on refused versions. Clients cannot download their zips, and other sites do
 	// not have them.
-	if inDoubt && len(held) > 0 && len(offered) > 0 {
-		return f.onlyAllowed(ctx, req, offered, held)
+	if inDoubt && len(stored) > 0 && len(offered) > 0 {
+		return f.onlyAllowed(ctx, req, offered, stored)
 	}
-	return offered, held
+	return offered, stored
 }
 
 // onlyAllowed removes the versions that the rules refuse from held and, for a list request, from
@@ -246,9 +241,8 @@ func (f *Filter) onlyAllowed(ctx context.Context, req artifact.Request,
 	return listed, held
 }
 
-// reduce changes a list or @latest answer so that the go command picks a usable version, meaning
-// one that it can download and verify right now. For example, if the list offers v1.0.0, v1.1.0 and
-// v1.2.0, and only v1.1.0 is usable, reduce removes v1.2.0.
+// reduce changes a list or @latest answer so that it ends with a usable version. For example, if the
+// list offers v1.0.0, v1.1.0 and v1.2.0, and only v1.1.0 is usable, reduce removes v1.2.0.
 func (f *Filter) reduce(ctx context.Context, req artifact.Request, a *resolve.Answer, offered,
 	usable []string) *resolve.Answer {
 	path := req.Module.Path
@@ -266,13 +260,7 @@ func (f *Filter) reduce(ctx context.Context, req artifact.Request, a *resolve.An
 		usable = f.config.Resolver.UnretractedBy(ctx, newest, usable)
 	}
 
-	// The go command may have to go down as far as the oldest usable version, because newer ones
-	// can be refused or excluded. Remove every unusable version above that one.
-	oldest := slices.MinFunc(usable, modquery.CompareLatest)
-	isUsable := setOf(usable)
-	kept := filterVersions(offered, func(v string) bool {
-		return isUsable[v] || modquery.CompareLatest(v, oldest) < 0
-	})
+	kept, _ := splitAtNewest(path, offered, usable)
 	if !slices.Contains(kept, newest.Version) { // a query such as >=v1.0.0 looks at the older versions too
 		kept = f.config.Resolver.UnretractedBy(ctx, newest, kept)
 	}
@@ -283,6 +271,26 @@ func (f *Filter) reduce(ctx context.Context, req artifact.Request, a *resolve.An
 		return a
 	}
 	return resolve.NewAnswer(artifact.FormatList(kept))
+}
+
+// splitAtNewest splits the offered versions after the newest usable one, in the order of @latest.
+// usable must not be empty.
+func splitAtNewest(path string, offered, usable []string) (upTo, above []string) {
+	// The go command reads the last offered version, so a usable one that is not offered does not help.
+	isOffered := setOf(offered)
+	if both := filterVersions(usable, func(v string) bool { return isOffered[v] }); len(both) > 0 {
+		usable = both
+	}
+
+	newest := modquery.Newest(path, usable).Version
+	for _, v := range offered {
+		if modquery.CompareLatest(v, newest) <= 0 {
+			upTo = append(upTo, v)
+		} else {
+			above = append(above, v)
+		}
+	}
+	return upTo, above
 }
 
 // versionsIn returns the versions in the answer to a list or @latest request.

@@ -17,7 +17,7 @@ import (
 	"modmirror/mirror/guard"
 )
 
-// checkFetch returns an error if clients cannot download a listed version that is not held. For the
+// checkFetch returns an error if clients cannot download a listed version that is not stored. For the
 // other arguments, see [resolve.Resolver.IsAvailable].
 func (f *Filter) checkFetch(ctx context.Context, req artifact.Request, missing module.Version,
 	staleSince time.Time) error {

@@ -1,0 +1,178 @@
+package offer
+
+import (
+	"context"
+	"hash/maphash"
+	"strings"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/modquery"
+	"modmirror/mirror/artifact/toolchain"
+	"modmirror/mirror/base/flight"
+	"modmirror/mirror/base/lru"
+	"modmirror/mirror/base/report/trace"
+	"modmirror/mirror/base/retry"
+	"modmirror/mirror/base/task"
+	"modmirror/mirror/fetch/resolve"
+	"modmirror/mirror/guard"
+)
+
+// A client that has seen v1.1.0 in a list may require it, without ever requesting its files from this
+// mirror. If an outage then hid that version, "go get MODULE@latest" would downgrade the project. An
+// outage hides only versions above the newest stored go.mod, so this file stores the go.mod and the
+// info of the latest listed version. No client waits for that.
+//
+// It does so only for modules with a stored version, because an outage shortens no other list.
+
+const (
+	maxLatestFetches = 8           // modules at a time
+	latestRetryWait  = time.Minute // before the same response causes the same work again
+)
+
+// latestFetches limits the work of storing the latest versions.
+type latestFetches struct {
+	begun   lru.Cache[latestCause, bool]
+	queued  task.Semaphore // one slot for each module that is waiting or running
+	running task.Semaphore
+}
+
+// latestCause identifies the response for which a latest version is stored.
+type latestCause struct {
+	path     string
+	response uint64 // the hash of a list or @latest; zero for an artifact
+}
+
+var responseSeed = maphash.MakeSeed()
+
+func newLatestFetches(flights *flight.Group) latestFetches {
+	const cacheBytes = 2 << 20
+	return latestFetches{
+		begun:   lru.New[latestCause, bool](cacheBytes),
+		queued:  make(task.Semaphore, flights.MaxQueue/4), // the rest of the queue is for clients
+		running: make(task.Semaphore, maxLatestFetches),
+	}
+}
+
+// NoteListed must be called after a client has got a, the response to a list, @latest or query.
+func (f *Filter) NoteListed(ctx context.Context, req artifact.Request, a *resolve.Answer) {
+	if req.Op == artifact.OpQuery || req.CachedOnly {
+		return
+	}
+
+	cause := latestCause{path: req.Module.Path, response: maphash.Bytes(responseSeed, a.Body)}
+	f.storeLatestLater(ctx, cause, func(context.Context) []string { return versionsIn(req.Op, a) })
+}
+
+// NoteFetched must be called after a client has got a new artifact. It may be the first one of a
+// module that has been listed before.
+func (f *Filter) NoteFetched(ctx context.Context, req artifact.Request) {
+	path := req.Module.Path
+	if req.Kind == artifact.Info {
+		return
+	}
+	if _, err := f.config.Resolver.Index.Listing(ctx, path); err != nil {
+		return
+	}
+
+	f.storeLatestLater(ctx, latestCause{path: path}, func(ctx context.Context) []string {
+		if versions := f.lastOffered(ctx, artifact.OpList, path); len(versions) > 0 {
+			return versions
+		}
+		return f.lastOffered(ctx, artifact.OpLatest, path)
+	})
+}
+
+// storeLatestLater begins to store the latest of the offered versions. It does not wait.
+func (f *Filter) storeLatestLater(ctx context.Context, cause latestCause, offered func(context.Context) []string) {
+	path := cause.path
+
+	// A private go.mod from git is stored with its zip, which would make the tag permanent. The go
+	// command reads no go.mod of a toolchain.
+	if f.config.Resolver.IsOffline() || f.config.Private.IsFromGit(path) || path == toolchain.Path {
+		return
+	}
+
+	if _, ok := f.latest.begun.Get(cause); ok {
+		return
+	}
+	if first, _ := f.config.Resolver.Index.FirstVersion(ctx, path); first == "" { // also after an error
+		return
+	}
+	if f.config.Blockage.Starved() != nil || !f.latest.queued.TryAcquire() {
+		return // the next list tries again
+	}
+	cause.path = strings.Clone(path) // or the cache would keep the request line in memory
+	f.latest.begun.Put(cause, true, int64(len(path)), latestRetryWait)
+
+	go func() {
+		defer f.latest.queued.Release()
+
+		// After a failure, an outage hides the version. The next client that needs it gets the error.
+		const noClient = ""
+		flights := f.config.Flights
+		_ = flights.Run(noClient, flights.FetchBudget, f.latest.running, func(ctx context.Context) error {
+			ctx = trace.Background(ctx, "prefetch")
+			return f.storeLatest(ctx, path, offered(ctx))
+		})
+	}()
+}
+
+// storeLatest stores the versions that the go command reads to resolve @latest: the one that it
+// selects, and the one that has the retractions.
+func (f *Filter) storeLatest(ctx context.Context, path string, offered []string) error {
+	read := func(version string) (modquery.GoMod, error) {
+		mv := module.Version{Path: path, Version: version}
+		if err := f.storeWithoutZip(ctx, mv); err != nil {
+			return modquery.GoMod{}, err
+		}
+		return f.goModOf(ctx, mv, resolve.CachedOnly)
+	}
+	candidates := modquery.Candidates{Path: path, Versions: offered, GoMod: read}
+	selected, err := modquery.Select(candidates, modquery.LatestQuery)
+	if err != nil {
+		return err
+	}
+	if selected == "" {
+		return nil // all versions are refused or retracted
+	}
+	return f.storeWithoutZip(ctx, module.Version{Path: path, Version: selected})
+}
+
+// lastOffered returns the allowed versions of the last list or @latest, or none after an error. It
+// does not use the network.
+func (f *Filter) lastOffered(ctx context.Context, op artifact.Op, path string) []string {
+	req := artifact.Request{Op: op, Module: module.Version{Path: path}, CachedOnly: true}
+	a, _, err := f.config.Resolver.ListOrLatest(ctx, req, nil)
+	if err == nil {
+		a, err = f.Allowed(ctx, req, guard.Alias{}, a)
+	}
+	if err != nil {
+		return nil
+	}
+	return versionsIn(op, a)
+}
+
+// storeWithoutZip stores the go.mod and the info of a version, unless its go.mod is stored already.
+func (f *Filter) storeWithoutZip(ctx context.Context, mv module.Version) error {
+	man, err := f.config.Resolver.Manifest(ctx, mv)
+	if err != nil {
+		return err
+	}
+	if !man.Mod.IsZero() {
+		return nil
+	}
+
+	for _, k := range []artifact.Kind{artifact.Mod, artifact.Info} {
+		req := artifact.Request{Op: artifact.OpArtifact, Module: mv, Kind: k}
+		_, err := retry.Briefly(ctx, f.config.Retry, func(ctx context.Context) (struct{}, error) {
+			return struct{}{}, f.config.Fetcher.Ensure(ctx, req)
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
