@@ -135,7 +135,8 @@ func TestRepeatedConfirmationChangesNothing(t *testing.T) {
 }
 
 func TestDraftOutlastsItsSession(t *testing.T) {
-	inZones(t, 1, nil, func(z *zones) {
+	requireLogin := func(n *simNode) { n.extra = []string{"--require-login"} }
+	inZones(t, 1, requireLogin, func(z *zones) {
 		z.sleep(30 * time.Second) // for the feature level
 		pasted := z.visitor("boss", true, z.nodes[0])
 		session := pasted.signedIn()
@@ -147,6 +148,8 @@ func TestDraftOutlastsItsSession(t *testing.T) {
 		const form = "replaces=0|text=" + draft
 		browser.want(403, "POST /admin/policy/test", form, "Your session has ended", draft, `name="replaces" value="0"`)
 		pasted.signedIn().want(200, "POST /admin/policy/test", form, "Apply on all nodes")
+
+		visitor{t: z.t, node: z.nodes[1]}.want(401, "POST /admin/policy/apply", form)
 
 		fromElsewhere := browser.with("Accept", "text/html", "Sec-Fetch-Site", "cross-site")
 		if page := fromElsewhere.want(403, "POST /admin/policy/test", form); strings.Contains(page, draft) {

@@ -30,12 +30,13 @@ var crossOrigin = http.NewCrossOriginProtection()
 // handler wraps a page's handler with session and access checks.
 func (g pageGuard) handler(route Route) http.Handler {
 	isForm := strings.HasPrefix(route.Pattern, http.MethodPost+" ")
+	isAdminForm := isForm && route.right == adminToken
+
 	o := route.handler.options
-	o.NoLogin = route.right == anyone
+	o.NoLogin = route.right == anyone || isAdminForm // g.check demands the login, and the form is kept
 	o.OwnLogin = route.right >= loggedIn
 	o.Form = isForm
 
-	isAdminForm := isForm && route.right == adminToken
 	resend := account.OfferResend(g.site, console.MaxForm)
 	h := g.mirror.Wrap(o, func(w http.ResponseWriter, r *http.Request) error {
 		switch err := g.check(r, route.right, isForm); {

@@ -79,6 +79,21 @@ func TestTokensOfPeople(t *testing.T) {
 		wantAnswer(z, far, alice, "/"+simSecret+"/b/@v/list", "", 403, "no permission")
 		wantAnswer(z, far, alice, "/v1/tokens", "", 403, "not an admin")
 
+		// An expired token gets the same advice.
+		people := near.serving().n.logins.People
+		short, shortHash := catalog.NewPersonalSecret()
+		_, row, err := people.SignIn(t.Context(), tokens.Identity{Name: "short@example.com"}, "")
+		if err == nil {
+			_, err = people.Issue(t.Context(), new(tokens.ReaderOf(row)), tokens.Request{Hash: shortHash, Lifetime: time.Minute})
+		}
+		if err != nil {
+			t.Error(err)
+		}
+		z.sleep(2 * time.Minute)
+		if got := wantAnswer(z, far, short, "/"+simSecret+"/a/@v/list", "", 401, advice); !strings.Contains(got, "expired at") {
+			t.Errorf("got %q, want the time of the expiry", got)
+		}
+
 		// Owners see and revoke only their own tokens.
 		_, boss := signedIn(z, near, tokens.Identity{Name: "boss@example.com", Admin: true})
 		var own []api.Token
