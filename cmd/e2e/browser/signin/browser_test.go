@@ -42,6 +42,16 @@ func newBrowser(t *testing.T) *browser {
 	return &browser{t, ctx}
 }
 
+// newTab opens another tab, which shares the cookies of b.
+func (b *browser) newTab() *browser {
+	ctx, closeTab := chromedp.NewContext(b.ctx)
+	b.t.Cleanup(closeTab)
+	if err := chromedp.Listen(ctx, func(any) {}); err != nil { // opens the tab
+		b.t.Fatalf("open a tab: %v", err)
+	}
+	return &browser{b.t, ctx}
+}
+
 func try[T any](b *browser, action chromedp.Action[T]) (T, error) {
 	ctx, cancel := context.WithTimeout(b.ctx, patience)
 	defer cancel()

@@ -31,6 +31,9 @@ type company struct {
 	*harness.Company
 	provider *mockoidc.MockOIDC
 	url      string // of the balancer, with a path prefix
+
+	transport http.RoundTripper      // reaches the balancer
+	cookie    atomic.Pointer[string] // the session cookie that a node has set last, as NAME=VALUE
 }
 
 const settings = `
@@ -70,12 +73,22 @@ func newCompany(t *testing.T) *company {
 	balancer := httptest.NewUnstartedServer(&httputil.ReverseProxy{Rewrite: func(r *httputil.ProxyRequest) {
 		r.SetURL(&url.URL{Scheme: "http", Host: c.Nodes[turn.Add(1)%3].Listen})
 		r.SetXForwarded()
-	}})
+	}, ModifyResponse: c.noteCookie})
 	balancer.TLS = &tls.Config{Certificates: []tls.Certificate{certificate}}
 	balancer.StartTLS()
 	t.Cleanup(balancer.Close)
+	c.transport = &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, DisableKeepAlives: true}
 	c.url = strings.Replace(balancer.URL, "127.0.0.1", "localhost", 1) + "/go" // another site than the provider
 	return c
+}
+
+func (c *company) noteCookie(resp *http.Response) error {
+	for _, cookie := range resp.Cookies() {
+		if strings.HasSuffix(cookie.Name, "modmirror-session") {
+			c.cookie.Store(new(cookie.Name + "=" + cookie.Value))
+		}
+	}
+	return nil
 }
 
 // signIn signs in on the sign-in page that the browser shows.
