@@ -11,6 +11,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/auth/private"
+	"modmirror/mirror/base/fairshare"
 	"modmirror/mirror/base/report/requests"
 	"modmirror/mirror/base/report/trace"
 	"modmirror/mirror/base/retry"
@@ -35,11 +36,12 @@ type Config struct {
 	Store      *store.Store
 	Traffic    *Traffic
 
-	OwnSumDB OwnSumDB       // nil if the cluster runs no checksum database
-	Private  *private.List  // if nil, all modules are public
-	Retry    retry.Loop     // retries client requests; its Limit is the time for which a client may wait
-	Requests *requests.List // keeps slow and failed requests; default: a new list
-	HotBytes int64          // memory for infos, go.mod files and small zips; default 64 MiB
+	OwnSumDB OwnSumDB          // nil if the cluster runs no checksum database
+	Private  *private.List     // if nil, all modules are public
+	Retry    retry.Loop        // retries client requests; its Limit is the time for which a client may wait
+	Requests *requests.List    // keeps slow and failed requests; default: a new list
+	Proxies  fairshare.Proxies // the trusted load balancers
+	HotBytes int64             // memory for infos, go.mod files and small zips; default 64 MiB
 
 	RequireLogin bool // all requests need a login, except those of routes with Options.NoLogin
 	// CentreRequiresLogin has the effect of RequireLogin while it reports true. It may be nil.

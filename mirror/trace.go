@@ -3,7 +3,9 @@ package mirror
 import (
 	"cmp"
 	"context"
+	"errors"
 	"net/http"
+	"strings"
 	"time"
 
 	"modmirror/mirror/artifact"
@@ -11,6 +13,7 @@ import (
 	"modmirror/mirror/base/printable"
 	"modmirror/mirror/base/report/requests"
 	"modmirror/mirror/base/report/trace"
+	"modmirror/mirror/guard"
 )
 
 // A request gets its trace when it may have to wait, so that a hit in the hot cache needs none.
@@ -18,11 +21,15 @@ import (
 // traceOf returns the trace of a request, which it creates if necessary.
 func (m *Mirror) traceOf(w *response) *requests.Request {
 	if w.trace == nil {
+		r := w.request
 		w.trace = m.config.Requests.Begin(w.origin, requests.Arrival{
-			HTTP:    w.request,
-			Start:   w.start,
-			Address: fairshare.Client(w.request.Context()),
-			Path:    m.shownPath(w, w.request),
+			HTTP:       r,
+			Start:      w.start,
+			Address:    fairshare.Client(r.Context()),
+			Path:       m.shownPath(w, r),
+			IsProxied:  m.isProxied(r),
+			IsHTTPS:    m.isHTTPS(r),
+			AtBalancer: m.timeAtBalancer(r, w.start),
 		})
 	}
 	return w.trace
@@ -70,6 +77,8 @@ func (w *response) mayStayOpen() bool {
 // response to the go command, and clients end streams by disconnecting.
 func (w *response) hasFailed() bool {
 	switch {
+	case w.isRedirectToSignIn(), w.isRejectedForm():
+		return false
 	case w.status >= http.StatusBadRequest:
 		return w.status != http.StatusNotFound
 	case w.status == 0 && needsCommit(w.request):
@@ -78,8 +87,20 @@ func (w *response) hasFailed() bool {
 	return w.err != nil && !w.mayStayOpen()
 }
 
+// isRedirectToSignIn reports whether the router has turned a browser's 401 into a redirect.
+func (w *response) isRedirectToSignIn() bool {
+	return w.status == http.StatusUnauthorized && w.ResponseWriter != nil && w.Header()["Location"] != nil
+}
+
+// isRejectedForm reports whether a page has asked its user to correct an input.
+func (w *response) isRejectedForm() bool {
+	isSubmitted := w.request.Method == http.MethodPost && w.status/100 == 4
+	return w.class == classPage && (isSubmitted || w.status == http.StatusBadRequest)
+}
+
 // NoteError records the cause of an error response that another package's handler sends.
-func (w *response) NoteError(err error) { w.err = err }
+// The client gets the same text.
+func (w *response) NoteError(err error) { w.err, w.reason = err, err.Error() }
 
 // setTiming tells the client what its request has waited for. A refusal must not reveal whether a
 // module exists, so it gets no such header.
@@ -102,7 +123,8 @@ func (w *response) beginSending() {
 func (m *Mirror) endTrace(w *response, r *http.Request, took time.Duration) []trace.Step {
 	hasWaited, hasFailed := w.hasWaited(), w.hasFailed()
 	isSampled := w.origin.Sampled && m.config.Requests.IsExporting()
-	if !hasWaited && !hasFailed && !isSampled && took < requests.Slow {
+	atBalancer := m.timeAtBalancer(r, w.start)
+	if !hasWaited && !hasFailed && !isSampled && atBalancer+took < requests.Slow {
 		if w.trace != nil {
 			w.trace.Discard()
 		}
@@ -116,10 +138,58 @@ func (m *Mirror) endTrace(w *response, r *http.Request, took time.Duration) []tr
 	if isIdle || isProbe(r) {
 		t.Discard()
 	} else {
-		cause := m.shownError(w, r, cmp.Or(w.err, w.firstErr)) // the first error explains the retries of a success
-		t.End(m.shownPath(w, r), requests.Result{Status: w.status, Failed: hasFailed, Err: cause})
+		t.End(m.shownPath(w, r), m.resultOf(w, r))
 	}
 	return t.Steps(w.start.Add(took))
+}
+
+// resultOf returns the end of a request, as the list of requests may show it.
+func (m *Mirror) resultOf(w *response, r *http.Request) requests.Result {
+	if w.isRedirectToSignIn() {
+		return requests.Result{Status: http.StatusSeeOther}
+	}
+
+	result := requests.Result{Status: w.status, Failed: w.hasFailed()}
+	result.Err = m.shownError(w, r, cmp.Or(w.err, w.firstErr)) // the first error explains the retries of a success
+
+	var rejected interface{ Owner() string }
+	if errors.As(w.err, &rejected) {
+		result.Owner = rejected.Owner()
+	}
+
+	switch {
+	case !result.Failed || w.status < http.StatusBadRequest:
+	case result.Err == "":
+		result.Err = namelessReason(r, w.status, w.err)
+		result.Reason = result.Err
+	case m.hidesPath(w):
+		result.Reason = result.Err
+	case w.reason != "":
+		result.Reason = w.reason
+	case w.err != nil:
+		result.Reason = Reason(w.err)
+	}
+	return result
+}
+
+// namelessReason explains a failure without the name of its module. err is nil if a page has sent its
+// own error.
+func namelessReason(r *http.Request, status int, err error) string {
+	switch {
+	case status == http.StatusUnauthorized && r.Header["Authorization"] == nil:
+		return "the client sent no token"
+	case errors.Is(err, guard.ErrPrivate):
+		return "the module is private, and not served here"
+	case errors.As(err, new(*artifact.PolicyError)):
+		return "the policy refuses the version"
+	case errors.As(err, new(*artifact.RemovedError)):
+		return "the version was removed"
+	case status == http.StatusForbidden && errors.As(err, new(*guard.AccessError)):
+		return "the client's token lacks the permission for this path"
+	case status == http.StatusForbidden && err == nil:
+		return "the client lacks a permission for this page, or its version is refused"
+	}
+	return strings.ToLower(http.StatusText(status)) + "; only the client's response has the details"
 }
 
 // Observe runs work for a request that the mirror does not serve itself. The request gets a trace, a

@@ -13,7 +13,9 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/fairshare"
 	"modmirror/mirror/base/report/requests"
+	"modmirror/mirror/base/report/trace"
 	"modmirror/mirror/store/gate"
 )
 
@@ -53,7 +55,8 @@ func TestRefusedRequestIsKeptWithoutItsPathAndToken(t *testing.T) {
 		g.want("/example.com/plans/merger/@v/list", 401, "", as("s3cret"))
 
 		kept := g.keptRequests(t)
-		want := requests.Result{Status: 401, Failed: true, Err: "the token is unknown, revoked or invalid"}
+		const reason = "the token is unknown, revoked or invalid"
+		want := requests.Result{Status: 401, Failed: true, Err: reason, Reason: reason}
 		if len(kept) != 1 || kept[0].Path != requests.HiddenPath || kept[0].Result != want {
 			t.Errorf("the list has %+v, want one hidden path with %+v", kept, want)
 		}
@@ -165,4 +168,101 @@ func TestHotHitHasNoTrace(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestRefusalIsKeptWithAReasonThatNamesNoModule(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newDoors(t)
+		g.want("/example.com/plans/merger/@v/v1.0.0.mod", 403, "", as("other"))
+		time.Sleep(time.Second)
+		g.want("/example.com/plans/merger/@v/v1.0.0.mod", 401, "")
+
+		kept := g.keptRequests(t)
+		isExplained := len(kept) == 2 && strings.Contains(kept[0].Err, "permission") && strings.Contains(kept[1].Err, "no token")
+		if !isExplained || strings.Contains(fmt.Sprint(kept), "merger") {
+			t.Errorf("the list has %+v, want both reasons and no module", kept)
+		}
+	})
+}
+
+func TestRedirectAndRejectedFormAreNoFailures(t *testing.T) {
+	for name, tt := range map[string]struct {
+		method, location string
+		status           int
+		isKept           bool
+	}{
+		"a redirect to the sign-in page": {method: "GET", status: 401, location: "/signin"},
+		"a rejected form":                {method: "POST", status: 403},
+		"a malformed search":             {method: "GET", status: 400},
+		"a refused page":                 {method: "GET", status: 403, isKept: true},
+		"a form in an outage":            {method: "POST", status: 503, isKept: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				g := newRig(t)
+				page := g.Wrap(Options{Form: true}, func(w http.ResponseWriter, _ *http.Request) error {
+					if tt.location != "" {
+						w.Header().Set("Location", tt.location)
+					}
+					w.WriteHeader(tt.status)
+					return nil
+				})
+				page.ServeHTTP(httptest.NewRecorder(), httptest.NewRequest(tt.method, "/account", nil))
+
+				if kept := g.keptRequests(t); (len(kept) > 0) != tt.isKept || tt.isKept && kept[0].Err == "" {
+					t.Errorf("the list has %+v, want an entry with a reason: %v", kept, tt.isKept)
+				}
+			})
+		})
+	}
+}
+
+func TestDownloadThatOutlastsTheLookupGetsAllTheTime(t *testing.T) {
+	for download, want := range map[time.Duration]string{
+		3 * time.Second: "sumdb;dur=0, source;dur=3000,",
+		time.Second / 2: "sumdb;dur=1000, source;dur=0,",
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			g := newRig(t, slowUpstream(download), func(c *setup) { c.Checksums = slowChecksums{c.Checksums} })
+			if got := g.want(helloPath+"v1.0.0.info", 200, "").header.Get("Server-Timing"); !strings.HasPrefix(got, want) {
+				t.Errorf("a download of %v beside a lookup of 1s: got %q, want %q", download, got, want)
+			}
+		})
+	}
+}
+
+func TestTimeAtTrustedBalancerIsAStep(t *testing.T) {
+	const trusted = "192.0.2.1:1"
+	for name, tt := range map[string]struct {
+		from string
+		age  time.Duration
+		want string
+	}{
+		"a retry":                {trusted, 40 * time.Second, "balancer 40s"},
+		"a first try":            {trusted, time.Second, ""},
+		"a client's own header":  {"192.0.2.2:1", 40 * time.Second, ""},
+		"a clock that is behind": {trusted, time.Hour, ""},
+		"a clock that is ahead":  {trusted, -time.Minute, ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				g := newRig(t)
+				g.Mirror.config.Proxies, _ = fairshare.ParseProxies([]string{"192.0.2.1"})
+				g.want(helloPath+"v1.0.0.mod", 200, "") // the next request is a hot hit
+
+				r := httptest.NewRequest(http.MethodGet, helloPath+"v1.0.0.mod", nil)
+				r.RemoteAddr = tt.from
+				r.Header.Set("X-First-Sent", fmt.Sprintf("%.3f", float64(time.Now().Add(-tt.age).UnixMilli())/1000))
+				g.ServeHTTP(httptest.NewRecorder(), r)
+
+				var got string
+				for _, e := range g.keptRequests(t) {
+					got += trace.Describe(trace.Totals(e.Steps))
+				}
+				if got != tt.want {
+					t.Errorf("got %q, want %q", got, tt.want)
+				}
+			})
+		})
+	}
 }

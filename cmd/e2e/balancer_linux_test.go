@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -206,10 +207,12 @@ func testRequestID(t *testing.T, program string) {
 	const header = "X-Request-Id"
 	var mu sync.Mutex
 	tries := map[string][]string{} // the ids that the nodes have got, by path
+	firstSent := map[string][]string{}
 	nodes := fakeNodes(t, func(_ int, w http.ResponseWriter, r *http.Request) {
 		mu.Lock()
 		tries[r.URL.Path] = append(tries[r.URL.Path], strings.Join(r.Header[header], ","))
 		isFirst := len(tries[r.URL.Path]) == 1
+		firstSent[r.URL.Path] = append(firstSent[r.URL.Path], strings.Join(r.Header["X-First-Sent"], ","))
 		mu.Unlock()
 
 		switch {
@@ -247,6 +250,8 @@ func testRequestID(t *testing.T, program string) {
 	} {
 		req, _ := http.NewRequestWithContext(t.Context(), http.MethodGet, url+tt.path, nil)
 		req.Header[header] = tt.ids
+		req.Header.Set("X-First-Sent", "1")
+		began := time.Now().Unix()
 		resp, err := clientAt(0).Do(req)
 		if err != nil {
 			t.Fatal(err)
@@ -257,10 +262,14 @@ func testRequestID(t *testing.T, program string) {
 		}
 
 		mu.Lock()
-		got := slices.Clone(tries[tt.path])
+		got, times := slices.Clone(tries[tt.path]), slices.Compact(slices.Clone(firstSent[tt.path]))
 		mu.Unlock()
 		if len(got) < tt.minTries || len(slices.Compact(slices.Clone(got))) != 1 {
 			t.Fatalf("%s: the nodes got the ids %q, want the same one in %d tries or more", tt.path, got, tt.minTries)
+		}
+
+		if sent, _ := strconv.ParseFloat(times[0], 64); len(times) != 1 || int64(sent) < began || int64(sent) > time.Now().Unix() {
+			t.Errorf("%s: the nodes got X-First-Sent %q, want the time of the first try in all", tt.path, times)
 		}
 
 		id := got[0]

@@ -79,6 +79,7 @@ func newMirror(n *Node) (*mirror.Mirror, error) {
 		Private:      n.privateModules,
 		Retry:        n.modules.Retry,
 		Requests:     n.requests,
+		Proxies:      n.config.Access.Proxies(),
 		HotBytes:     n.config.Limits.HotBytes(),
 		RequireLogin: n.config.Access.RequireLogin,
 		LoginAdvice:  layout.LoginAdvice,
