@@ -88,7 +88,7 @@ func (c *Config) RedactPath(path string) string {
 
 // redact removes names that must not be logged from ln.Path, and fills in ln.Module and ln.Version.
 func (c *Config) redact(ln *line) {
-	mv, ok := moduleOf(ln.Path)
+	mv, ok := ModuleOf(ln.Path)
 	switch {
 	case !ok:
 		ln.Path = c.routeOf(ln.Path)
@@ -133,9 +133,9 @@ func (c *Config) routeOf(path string) string {
 var moduleRoute = regexp.MustCompile(
 	`^/(?:modules|pkg|src|raw|diff|dependents|refused|prove|sumdb/.+?/lookup)/([^@]+)(?:@([^/]*))?`)
 
-// moduleOf extracts the module from a decoded URL path. For the URL of a web page, the result may
+// ModuleOf extracts the module from a decoded URL path. For the URL of a web page, the result may
 // be a package path instead.
-func moduleOf(path string) (mv module.Version, ok bool) {
+func ModuleOf(path string) (mv module.Version, ok bool) {
 	path = strings.TrimPrefix(path, mirror.UncompressedPrefix)
 	if req, err := artifact.ParseRequest(path); err == nil {
 		return req.Module, true

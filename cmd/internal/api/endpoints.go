@@ -67,8 +67,9 @@ var DismissMovedTags = Post[Dismissal, []catalog.Audit]("/v1/moved-tags", Admin,
 // ListModules lists the stored modules, a page at a time.
 var ListModules = Get[ModuleQuery, ModuleList]("/v1/modules", LoggedIn)
 
-// ListRequests lists the slow, failed and running requests of all nodes.
-var ListRequests = Get[RequestQuery, RequestList]("/v1/requests", Admin)
+// ListRequests lists the slow, failed and running requests of all nodes. A caller without the admin
+// role gets only its own.
+var ListRequests = Get[RequestQuery, RequestList]("/v1/requests", LoggedIn)
 
 // The key that signs data for sites. Even reading it is a POST, which generates a missing key.
 var (

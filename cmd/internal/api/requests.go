@@ -87,10 +87,28 @@ type RequestList struct {
 	Steps   []RequestStep `json:"steps"`
 	Failed  int           `json:"failed"`
 
+	// Own names the caller if it lacks the admin role. The list then has only its requests, without
+	// addresses and nodes.
+	Own string `json:"own,omitempty"`
+	// Clients has the clients that waited or requested most, if the query selects no client and no id.
+	Clients []ClientTotal `json:"clients,omitempty"`
+
 	Requests []ListedRequest `json:"requests"`           // oldest first
 	Warnings []string        `json:"warnings,omitempty"` // why requests may be missing
 	Notes    []string        `json:"notes,omitempty"`
 }
+
+// ClientTotal sums up the listed requests of one client, as [RequestList] does for all.
+type ClientTotal struct {
+	Client   string        `json:"client"`
+	Requests int           `json:"requests"`
+	Failed   int           `json:"failed"`
+	Seconds  float64       `json:"seconds"`
+	Steps    []RequestStep `json:"steps"`
+}
+
+// Waited is like [ListedRequest.Waited].
+func (c ClientTotal) Waited() []RequestStep { return ListedRequest{Steps: c.Steps}.Waited() }
 
 // ListedRequest is one request. [requests.Entry] explains its fields. Its texts may come from a client.
 type ListedRequest struct {
@@ -105,13 +123,13 @@ type ListedRequest struct {
 	Path    string        `json:"path"`
 	Status  int           `json:"status,omitempty"`
 	Failed  bool          `json:"failed,omitempty"`
-	Retried bool          `json:"retried,omitempty"` // it has failed, but a later request with its id and path is listed
+	Retried bool          `json:"retried,omitempty"` // it was abandoned for another try with its id and path
 	Running bool          `json:"running,omitempty"`
 	Error   string        `json:"error,omitempty"`
 	Steps   []RequestStep `json:"steps"`
 }
 
-// RequestStep is a [trace.Step] that always names its node.
+// RequestStep is a [trace.Step] that names its node, except in a client's own list.
 type RequestStep struct {
 	Step    trace.Kind `json:"step"`
 	Node    string     `json:"node"`
@@ -178,12 +196,13 @@ func (l RequestList) Summary(q RequestQuery) string {
 	nodes := map[trace.Kind][]string{}
 	for _, s := range l.Steps {
 		kinds = append(kinds, RequestStep{Step: s.Step, Seconds: s.Seconds})
-		if s.Seconds > 0.5 && s.Step != trace.Other {
+		isAtNode := s.Node != "" && s.Step != trace.Other && s.Step != trace.Balancer
+		if s.Seconds > 0.5 && isAtNode {
 			nodes[s.Step] = append(nodes[s.Step], fmt.Sprintf("%s %.0fs", s.Node, s.Seconds))
 		}
 	}
 
-	subject := cmp.Or(strings.TrimSpace(q.Client), strings.TrimSpace(q.ID), "all clients")
+	subject := cmp.Or(strings.TrimSpace(q.Client), strings.TrimSpace(q.ID), l.Own, "all clients")
 	text := fmt.Sprintf("%s waited %.0fs in %s, %d failed", subject, l.Seconds, units.Count(len(l.Requests), "request"), l.Failed)
 	separator := ":"
 	for _, s := range SumSteps(kinds) {

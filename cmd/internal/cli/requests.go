@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -26,9 +27,11 @@ running. Each has the steps that it waited for, such as sumdb@n2 for the checksu
 n2. The first line sums them up, and counts parallel requests once. With --id, you also get each
 step in order, and the whole error. Times are in this machine's time zone.
 
+Without the admin role, such as after modmirror login, you get only your own requests.
+
 Each node keeps its requests in memory for 24 hours. If some may be missing, such as when a node is
 down or has restarted, the command says why and exits with 1. An edge lists only its own requests,
-and accepts no admin token, so run the command on its machine.`,
+and accepts no admin token, so run the command on its machine to see all clients.`,
 		Example: `  modmirror requests --client ci --at 14:02
   modmirror requests --since 10m
   modmirror requests --id 7f3a`,
@@ -88,6 +91,10 @@ func printRequests(w io.Writer, q api.RequestQuery, list api.RequestList) error 
 		return err
 	}
 
+	if err := printClients(w, list.Clients); err != nil {
+		return err
+	}
+
 	layout := time.TimeOnly
 	if list.Requests[0].Time.Local().Format(time.DateOnly) != time.Now().Format(time.DateOnly) {
 		layout = time.DateTime
@@ -96,19 +103,19 @@ func printRequests(w io.Writer, q api.RequestQuery, list api.RequestList) error 
 	const maxError = 160
 	table := [][]string{{"time", "id", "node", "client", "status", "took", "path", "waited", "error"}}
 	for _, r := range list.Requests {
-		var waited []string
-		for _, s := range r.Waited() {
-			waited = append(waited, s.String())
-		}
 		table = append(table, []string{r.Time.Local().Format(layout), r.ID, r.Node, r.Sender(), r.Outcome(),
-			fmt.Sprintf("%.1fs", r.Seconds), r.Path, strings.Join(waited, ", "), printable.Truncate(printable.Line(r.Error), maxError)})
+			fmt.Sprintf("%.1fs", r.Seconds), r.Path, joinSteps(r.Waited()), printable.Truncate(printable.Line(r.Error), maxError)})
 	}
 	for i, row := range table {
 		if q.ID != "" {
 			row[len(row)-1] = "" // the details have the whole error
 		}
-		if q.Client != "" {
-			table[i] = slices.Delete(row, 3, 4)
+		const node, client = 2, 3
+		switch {
+		case list.Own != "":
+			table[i] = slices.Delete(row, node, client+1)
+		case q.Client != "":
+			table[i] = slices.Delete(row, client, client+1)
 		}
 	}
 
@@ -121,9 +128,39 @@ func printRequests(w io.Writer, q api.RequestQuery, list api.RequestList) error 
 	return nil
 }
 
+// printClients prints the totals of some clients, as a paragraph of its own.
+func printClients(w io.Writer, clients []api.ClientTotal) error {
+	if len(clients) == 0 {
+		return nil
+	}
+
+	table := [][]string{{"client", "requests", "failed", "waited", "for"}}
+	for _, c := range clients {
+		table = append(table, []string{c.Client, strconv.Itoa(c.Requests), strconv.Itoa(c.Failed),
+			fmt.Sprintf("%.0fs", c.Seconds), joinSteps(c.Waited())})
+	}
+
+	fmt.Fprintln(w)
+	defer fmt.Fprintln(w)
+	return writeTable(w, table)
+}
+
+func joinSteps(steps []api.RequestStep) string {
+	var texts []string
+	for _, s := range steps {
+		texts = append(texts, s.String())
+	}
+	return strings.Join(texts, ", ")
+}
+
 // printSteps prints the steps of a request in order, except those that round to zero.
 func printSteps(w io.Writer, r api.ListedRequest) {
-	fmt.Fprintf(w, "\n%s\n", printable.Line(r.Method+" "+r.Path+" at "+r.Node))
+	title := r.Method + " " + r.Path
+	if r.Node != "" {
+		title += " at " + r.Node
+	}
+
+	fmt.Fprintf(w, "\n%s\n", printable.Line(title))
 	for _, s := range r.Steps {
 		text := s.Name()
 		if s.Joined != "" {

@@ -55,6 +55,7 @@ func (s *Server) queryLocal(ctx context.Context, q nodeQuery) (nodeAnswer, error
 		e.Start = convert(e.Start)
 		if a.HidesClients && e.Client != "" {
 			e.Err = strings.ReplaceAll(e.Err, e.Client, "the client")
+			e.Reason = strings.ReplaceAll(e.Reason, e.Client, "the client")
 			e.Client, e.Address = "", ""
 		}
 		if q.selects(e) {

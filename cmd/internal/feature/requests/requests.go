@@ -1,5 +1,5 @@
 // Package requests joins the slow, failed and running requests of all nodes, for modmirror requests
-// and its admin page. Package report/requests keeps those of one node.
+// and its pages. Package report/requests keeps those of one node.
 //
 // A query first gets the matching requests from each node. It then asks the nodes for which these
 // have waited what they did meanwhile. That work may belong to another client or to a prefetch, so
@@ -18,6 +18,7 @@ import (
 	"modmirror/mirror/base/report/requests"
 	"modmirror/mirror/base/report/trace"
 	"modmirror/mirror/base/task"
+	"modmirror/mirror/guard"
 	"modmirror/replicate/peer"
 )
 
@@ -34,27 +35,37 @@ const (
 // Config configures a [Server].
 type Config struct {
 	List     *requests.List
+	Guard    *guard.Guard
 	Recorder *ledger.Recorder // reaches the other nodes
 	Now      func() time.Time // the cluster time
 
 	Restarted    bool // the node has run before, and has lost the list of that run
 	HidesClients bool
 	IsEdge       bool
+	HasProxies   bool // --trusted-proxies is set
 }
 
 // Server answers queries about requests.
 type Server struct {
-	config  Config
-	queries task.Semaphore
+	config Config
+	// Admins have slots of their own, so that other clients cannot keep them waiting.
+	adminQueries, ownQueries task.Semaphore
 }
 
 // New returns a Server.
-func New(c Config) *Server { return &Server{config: c, queries: make(task.Semaphore, maxQueries)} }
+func New(c Config) *Server {
+	return &Server{
+		config:       c,
+		adminQueries: make(task.Semaphore, maxQueries),
+		ownQueries:   make(task.Semaphore, maxQueries),
+	}
+}
 
 // row is a request with the name of the node that has served it.
 type row struct {
 	requests.Entry
-	node string
+	node      string
+	isRetried bool // the try was abandoned for another one
 }
 
 // nodeResult is the response of one node, or the reason why there is none.
@@ -72,33 +83,66 @@ func (s *Server) List(r api.Request, q api.RequestQuery) (api.RequestList, error
 		return api.RequestList{}, artifact.BadRequest("%v", err)
 	}
 
+	queries, isOwn := s.adminQueries, !r.Caller.Admin
+	if isOwn {
+		queries = s.ownQueries
+		if f.Client, err = ownClient(r.Caller, f.Client); err != nil {
+			return api.RequestList{}, err
+		}
+	}
+
 	waitCtx, cancel := context.WithTimeout(ctx, queryWait)
 	defer cancel()
-	if !s.queries.Acquire(waitCtx) {
+	if !queries.Acquire(waitCtx) {
 		return api.RequestList{}, fmt.Errorf("other queries for requests are running: %w", artifact.ErrUnavailable)
 	}
-	defer s.queries.Release()
+	defer queries.Release()
 
 	results := ledger.Gather(s.config.Recorder, func(m peer.Member) nodeResult {
 		return s.queryNode(ctx, m, nodeQuery{RequestFilter: f})
 	})
+	if isOwn {
+		keepOwn(results, r.Caller, func(modulePath string) bool {
+			_, err := s.config.Guard.MayRead(r.Request, modulePath)
+			return err == nil
+		})
+	}
 	rows, isCut := merge(results)
 	results = append(results, s.explain(ctx, rows, results)...)
+	rows = joinTries(rows)
 
 	list := newList(f, rows)
 	if f.ID != "" && len(rows) > 0 && rows[0].Start.Sub(f.Since) > longBuild {
 		f.Since = rows[0].Start.Add(-longBuild) // a whole build may share the id, but earlier losses do not concern it
 	}
 	list.Warnings = warnings(f, now, results)
+	list.Notes = s.notes(list, rows, results[0].Started)
+	if isOwn {
+		hideFromClient(&list, r.Caller)
+	}
 	if isCut {
 		list.Warnings = append(list.Warnings, fmt.Sprintf(
 			"more than %d requests match, so the oldest are left out; select a client or a shorter period", maxRequests))
 	}
-	if s.config.IsEdge {
-		list.Notes = []string{"this edge lists only its own requests, since " + results[0].Started.Format(timeLayout) +
-			"; for the details of a step at the primary mirror, run modmirror requests --id ID there"}
-	}
 	return list, ctx.Err()
+}
+
+// notes says what the list cannot see, and explains the steps that depend on its place.
+func (s *Server) notes(list api.RequestList, rows []row, started time.Time) (all []string) {
+	if slices.ContainsFunc(list.Steps, func(s api.RequestStep) bool { return s.Step == trace.Balancer }) {
+		all = append(all, "balancer is the time before a node began to serve a request, such as a try at a frozen or "+
+			"unreachable node; if every request has the same, compare the clocks of the load balancer and the nodes")
+	}
+	if s.config.HasProxies || slices.ContainsFunc(rows, func(r row) bool { return r.IsProxied }) {
+		all = append(all, "behind a load balancer or proxy, this list cannot see the client's link; "+
+			"if a build waited much longer than the list explains, check that link")
+	}
+	if s.config.IsEdge {
+		all = append(all, "this edge lists only its own requests, since "+started.Format(timeLayout)+
+			"; pull is its link to the primary mirror; for the details of a step at the primary mirror, "+
+			"an admin runs modmirror requests --id ID there")
+	}
+	return all
 }
 
 // queryNode returns a node's response, with its times corrected to this node's cluster time.
@@ -122,7 +166,7 @@ func merge(results []nodeResult) (rows []row, isCut bool) {
 	for _, r := range results {
 		isCut = isCut || r.IsCut
 		for _, e := range r.Entries {
-			rows = append(rows, row{e, r.node})
+			rows = append(rows, row{Entry: e, node: r.node})
 		}
 	}
 	if slices.ContainsFunc(rows, func(r row) bool { return r.For == "" }) {

@@ -28,10 +28,8 @@ type Entry struct {
 	// For names the node that has sent the request. It is empty for the request of a client.
 	For string `json:"for,omitempty"`
 
-	Method string `json:"method,omitempty"`
-	Path   string `json:"path"` // may name a private module
-	// Module is the requested module, if only some clients may read it.
-	Module    string `json:"module,omitempty"`
+	Method    string `json:"method,omitempty"`
+	Path      string `json:"path"`              // may name a private module
 	IsProxied bool   `json:"proxied,omitempty"` // the request has come through a proxy
 	IsHTTPS   bool   `json:"-"`
 	Result
@@ -58,7 +56,7 @@ func (e *Entry) End() time.Time { return e.Start.Add(e.Took) }
 func (e *Entry) size() int {
 	const entryBytes, stepBytes = 768, 112 // with the client's share of the list
 	texts := len(e.ID) + len(e.Trace) + len(e.Parent) + len(e.Client) + len(e.Address) + len(e.For) +
-		len(e.Method) + len(e.Path) + len(e.Module) + len(e.Err) + len(e.Reason)
+		len(e.Method) + len(e.Path) + len(e.Err) + len(e.Reason)
 	for _, s := range e.Steps {
 		texts += len(s.Node) + len(s.Joined) + len(s.Call) + len(s.CallTrace)
 	}

@@ -36,7 +36,6 @@ type Arrival struct {
 	Address            string
 	For                string
 	Path               string
-	Module             string
 	IsProxied, IsHTTPS bool
 
 	AtBalancer time.Duration // the time that the request spent at a load balancer before Start
@@ -128,7 +127,6 @@ func (r *Request) entry(now time.Time) Entry {
 		Address: strings.Clone(a.Address),
 		For:     a.For,
 		Path:    a.Path,
-		Module:  strings.Clone(a.Module),
 		Steps:   r.Steps(now),
 
 		IsProxied: a.IsProxied,

@@ -1,6 +1,7 @@
 package console
 
 import (
+	"net/http"
 	"slices"
 
 	"modmirror/cmd/internal/api"
@@ -12,8 +13,25 @@ type requestsPage struct {
 	Summary         string
 }
 
-func showRequests(v *pageState) error {
+// OwnRequests returns the handler of /requests, which lists the requests of its visitor.
+func (c *Console) OwnRequests() http.Handler { return c.config.Site.Handler(c.serveOwnRequests) }
+
+func (c *Console) serveOwnRequests(w http.ResponseWriter, r *http.Request) error {
+	v, err := c.newPageState(w, r, "Your requests: modmirror")
+	if err != nil {
+		return err
+	}
+
 	q := api.ListRequests.QueryFrom(v.field)
+	q.Client = v.actor()
+	v.template = "ownRequests"
+	v.showError(listRequests(v, q))
+	return v.render(w)
+}
+
+func showRequests(v *pageState) error { return listRequests(v, api.ListRequests.QueryFrom(v.field)) }
+
+func listRequests(v *pageState, q api.RequestQuery) error {
 	list, err := call(v, api.ListRequests, q)
 	if err != nil {
 		return err
