@@ -129,6 +129,7 @@ func TestDelayedStepGetsTheTime(t *testing.T) {
 				s.getAs("setup", a3, simKey{z.Version, artifact.Mod}.path())
 				a3.disk.setSlow(2 * time.Second)
 			}},
+			{"raft-log-of-a-follower", "store@a3", a3, a1, func(testZip) { a3.disk.slowLog.Store(int64(700 * time.Millisecond)) }},
 			{"copy", "copy@a1", a2, a1, func(testZip) {
 				s.net.wires.Narrow(memnet.Shape{Rate: 40 * kib, BulkOnly: true}, linksTo(a1.ip, a2, a3)...)
 			}},
@@ -165,7 +166,7 @@ func TestDelayedStepGetsTheTime(t *testing.T) {
 		} {
 			z := s.ownedBy(tt.owner, 300*kib)
 			path := zipPath(z.Version)
-			if tt.name == "commit" {
+			if tt.name == "commit" || tt.name == "raft-log-of-a-follower" {
 				path = simKey{z.Version, artifact.Mod}.path() // a zip would also wait for its copy
 			}
 
@@ -179,6 +180,7 @@ func TestDelayedStepGetsTheTime(t *testing.T) {
 			moveA3("a")
 			s.delayed.Store(nil)
 			a3.disk.setSlow(0)
+			a3.disk.slowLog.Store(0)
 			time.Sleep(15 * time.Second)
 			if !waitOnFakeClock(func() bool { return s.whole() && s.lead().node == a1 }) {
 				s.t.Fatalf("%s: the cluster does not recover: %s", tt.name, s.lacks())
@@ -228,7 +230,6 @@ func TestRequestsAreSelectedAndSummedUp(t *testing.T) {
 		s.getAs("zip-2", s.a1, zipPath(s.ownedBy(s.a3, kib).Version))
 		s.getAs("zip-3", s.a2, zipPath(s.ownedBy(s.a1, kib).Version))
 		s.getAs("quick-404", s.a2, "/example.com/none/@v/v1.0.0.mod")
-		visitor{t: s.t, node: s.a3, secret: s.ci}.want(http.StatusForbidden, "GET /v1/requests", "", "not an admin")
 		time.Sleep(20 * time.Second)
 
 		const sums = "in 6 requests, 0 failed: upstream 24s (a3 16s, a1 8s), sumdb 8s (a2 8s)"
@@ -323,10 +324,50 @@ func TestEdgeListsItsOwnRequests(t *testing.T) {
 		q, operator := api.RequestQuery{ID: "far"}, api.Request{Request: new(http.Request), Caller: &auth.Reader{Admin: true}}
 		list, err := api.ListRequests.Invoke(edge.serving().n.router.bindings, operator, q)
 		s.must(err)
-		if got, want := list.Summary(q), "far waited 8s in 1 request, 0 failed: sumdb 8s (primary 8s)"; got != want || len(list.Notes) != 1 {
+		if got, want := list.Summary(q), "far waited 8s in 1 request, 0 failed: sumdb 8s (primary 8s)"; got != want || !strings.Contains(fmt.Sprint(list.Notes), "primary") {
 			s.t.Errorf("got %q with the notes %q, want %q with a note about the primary", got, list.Notes, want)
 		}
 		s.wantList(s.a2, api.RequestQuery{ID: "far"}, "sumdb 8s (a1 8s)")
-		visitor{t: s.t, node: edge, secret: s.ci}.want(http.StatusForbidden, "GET /v1/requests", "", "not an admin")
+		visitor{t: s.t, node: edge, secret: s.ci}.want(http.StatusOK, "GET /v1/requests", "", `"own": "token ci"`, `"far"`)
+	})
+}
+
+func TestClientListsOnlyItsOwnRequests(t *testing.T) {
+	withRequestSite(t, "", func(s *requestSite) {
+		other := s.addToken(s.a1, catalog.Token{Name: "other"})
+		s.delayed.Store(new(".zip"))
+		s.getAs("mine", s.a1, zipPath(s.ownedBy(s.a3, kib).Version))
+		time.Sleep(time.Second) // until a1 has named the client
+
+		ci, stranger := visitor{t: s.t, node: s.a2, secret: s.ci}, visitor{t: s.t, node: s.a2, secret: other}
+		ci.want(http.StatusOK, "GET /requests", "", "token ci waited 8s in 1 request, 0 failed: upstream 8s", "?id=mine")
+		own := ci.want(http.StatusOK, "GET /v1/requests?client=ci&id=mine", "", "upstream")
+		for _, hidden := range []string{laptopIP, `"a1"`, `"a3"`} {
+			if strings.Contains(own, hidden) {
+				s.t.Errorf("the client's own list has %s:\n%s", hidden, own)
+			}
+		}
+
+		stranger.want(http.StatusOK, "GET /v1/requests?id=mine", "", `"requests": []`)
+		stranger.want(http.StatusOK, "GET /requests?client=ci", "", "token other waited 0s in 0 requests")
+		for _, client := range []string{"ci", laptopIP} {
+			stranger.want(http.StatusForbidden, "GET /v1/requests?client="+client, "", "only its own requests")
+		}
+	})
+}
+
+func TestCopyThatOutlastsTheLocalWriteGetsAllTheTime(t *testing.T) {
+	withRequestSite(t, "", func(s *requestSite) {
+		z := s.ownedBy(s.a1, 300*kib)
+		s.getAs("setup", s.a1, simKey{z.Version, artifact.Mod}.path())
+		s.a1.disk.setSlow(2 * time.Second)
+		s.net.wires.Narrow(memnet.Shape{Rate: 40 * kib, BulkOnly: true}, linksTo(s.a1.ip, s.a2, s.a3)...)
+		s.getAs("both", s.a1, zipPath(z.Version))
+		time.Sleep(time.Second) // until a1 has named the client
+
+		list := s.wantList(s.a1, api.RequestQuery{ID: "both"}, "in 1 request, 0 failed: copy")
+		if list.Steps[0].Seconds < 0.9*list.Seconds {
+			s.t.Errorf("got %v of %vs, want 90%% for the copy", list.Steps, list.Seconds)
+		}
 	})
 }

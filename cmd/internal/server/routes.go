@@ -83,11 +83,13 @@ func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 	inventory := ledger.Inventory{Ledger: n.ledger, Stored: n.replica.Catalog.ManifestsAfter, Licences: n.modules.Licences}
 	requestLists := requests.New(requests.Config{
 		List:         n.requests,
+		Guard:        n.modules.Guard,
 		Recorder:     n.rules.recorder,
 		Now:          n.members.Now,
 		Restarted:    n.replica.Registration.Self().Starts > 1 || !n.replica.Registration.Counted(),
 		HidesClients: n.config.Ledger.Keep == 0,
 		IsEdge:       !n.role.isPrimary,
+		HasProxies:   len(n.config.Access.Trusted) > 0,
 	})
 	waivers := policy.Waivers{Policies: n.policy, Mirror: m}
 	tokens := signin.Tokens{
@@ -223,7 +225,8 @@ func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 		changeRules(c, api.DeclineWaiver, atCentre, waivers.Decline, shortTimeout),
 		useRules(c, api.PolicyHistory, atFullEdge, n.policy.History, shortTimeout),
 
-		// The caller's own tokens.
+		// The caller's own requests and tokens.
+		{"/requests", ClientPort, loggedIn, atCentre, page(alwaysOn, console.OwnRequests())},
 		handle(api.ShowMe, viaEdge, tokens.Me),
 		handle(api.ListOwnTokens, viaEdge, tokens.OwnTokens),
 		changeRules(c, api.RevokeOwnToken, viaEdge, tokens.RevokeOwn, shortTimeout),

@@ -41,6 +41,7 @@ type simDisk struct {
 	slow    time.Duration         // extra time of an fsync
 
 	nextRead atomic.Int64 // how long the next read of a download takes
+	slowLog  atomic.Int64 // extra time of a write to the Raft log or the catalog
 
 	logFault simLogFault // the injected fault for writes of the log and the catalog
 	logUntil time.Time   // when logFault ends
@@ -202,6 +203,8 @@ type simMount struct {
 
 // beforeWrite is [replicate.Config.BeforeWrite].
 func (m *simMount) beforeWrite(what string) error {
+	time.Sleep(time.Duration(m.d.slowLog.Load()))
+
 	m.d.mu.Lock()
 	defer m.d.mu.Unlock()
 	switch {
