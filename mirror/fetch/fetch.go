@@ -44,6 +44,7 @@ import (
 	"modmirror/mirror/auth/private"
 	"modmirror/mirror/base/fairshare"
 	"modmirror/mirror/base/flight"
+	"modmirror/mirror/base/report/trace"
 	"modmirror/mirror/base/retry"
 	"modmirror/mirror/base/task"
 	"modmirror/mirror/fetch/resolve"
@@ -85,6 +86,7 @@ type Config struct {
 	AcquireLimit int64        // rate limit of Acquire in bytes/s; 0, or at least MinAcquireLimit
 	PassThrough  bool         // without a quorum, serve verified public artifacts uncommitted
 	Starved      func() error // returns an error while this node cannot receive commits
+	DiskSteps    *trace.Trace // this node's writes of commits; may be nil
 
 	// NoOtherCopies is true if only the upstream has the blobs that are missing from this disk. A
 	// request then asks neither a peer nor the bucket.

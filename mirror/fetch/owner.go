@@ -166,6 +166,7 @@ func (f *Fetcher) reportRefusal(mv module.Version, k artifact.Kind, err error) {
 // local catalog, not the peer's response, determines which bytes clients receive.
 func (f *Fetcher) awaitCommit(ctx context.Context, mv module.Version, k artifact.Kind) (fetchResult, error) {
 	defer trace.Begin(ctx, trace.Commit).End()
+	defer trace.Follow(ctx, f.config.DiskSteps).End()
 	ctx, cancel := stall.WithBudget(ctx, f.config.Flights.Budget(k)+catalogWait)
 	defer cancel()
 

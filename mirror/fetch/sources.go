@@ -30,6 +30,8 @@ type Sources struct {
 	// CallerRetries indicates that the caller retries failed requests, in which case an isolated
 	// failure raises no alarm. Set it before the first use.
 	CallerRetries bool
+	// IsEdge indicates that the upstream is a primary mirror. Set it before the first use.
+	IsEdge bool
 
 	upstream Upstream
 	private  *private.List
@@ -109,10 +111,15 @@ func (s *Sources) Query(ctx context.Context, path, query string) ([]byte, error)
 
 // beginStep begins the wait for the source of a module.
 func (s *Sources) beginStep(ctx context.Context, path string) *trace.Span {
+	source := trace.Upstream
 	if s.private.IsFromGit(path) {
-		return trace.Begin(ctx, trace.Git)
+		source = trace.Git
 	}
-	return trace.Begin(ctx, trace.Upstream)
+
+	if s.IsEdge {
+		return trace.BeginPull(ctx, source)
+	}
+	return trace.Begin(ctx, source)
 }
 
 // Pushed tells the upstream, if it caches git repositories, that someone has pushed to the

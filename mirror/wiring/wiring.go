@@ -99,6 +99,7 @@ func Build(c Config) (*Parts, error) {
 
 	p.Sources = fetch.NewSources(c.Upstream, c.Private, p.Events, c.Metrics)
 	p.Sources.CallerRetries = c.Retry.Window > 0
+	p.Sources.IsEdge = c.Resolver.IsEdge
 	if c.Upstream != nil {
 		c.Upstream = p.Sources
 	}

@@ -168,6 +168,7 @@ func fetcherConfig(n *Node) fetch.Config {
 		AcquireLimit:  int64(n.config.Follow.Limit),
 		PassThrough:   n.config.Cluster.OnLoss == config.LossPassThrough,
 		Starved:       n.starved,
+		DiskSteps:     n.replica.Progress.DiskSteps(),
 		DropLost:      n.replica.Retention.DropLost,
 		Frozen:        n.frozen,
 		NoOtherCopies: n.role.noOtherCopies,
