@@ -190,7 +190,8 @@ func (a *Access) readerOf(ctx context.Context, header string) (*Reader, error) {
 	if entry.reader.isExpired(now) {
 		a.uses.note(entry, now)
 		at := entry.reader.Expires.UTC().Format(time.RFC3339)
-		return nil, expiredError{fmt.Errorf("%w: %s expired at %s", artifact.ErrLogin, entry.reader.Name, at)}
+		err := fmt.Errorf("%w: %s expired at %s", artifact.ErrLogin, entry.reader.Name, at)
+		return nil, expiredError{err, entry.reader.Name}
 	}
 	if entry.reader.Edge && ctx.Value(noEdges{}) != nil {
 		return nil, fmt.Errorf("%s belongs to an edge, and reads only modules: %w",

@@ -20,7 +20,13 @@ func (e parentPathError) Unwrap() error { return e.error }
 func (parentPathError) AboveRight() {}
 
 // expiredError is the error for an expired credential.
-type expiredError struct{ error }
+type expiredError struct {
+	error
+	owner string
+}
+
+// Owner returns the [Reader.Name] of the credential.
+func (e expiredError) Owner() string { return e.owner }
 
 func (e expiredError) Unwrap() error { return e.error }
 
