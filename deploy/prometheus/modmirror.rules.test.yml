@@ -228,7 +228,7 @@ tests:
         alertname: ModmirrorPrivateSourceRefuses
         exp_alerts:
           - exp_labels: {job: "modmirror", match: "corp.example", severity: "warning"}
-            exp_annotations: {summary: "The source of the private modules corp.example refuses the credentials of the mirror", runbook_url: "docs/troubleshooting.md#a-source-of-private-modules-refuses-the-mirror"}
+            exp_annotations: {summary: "The source of the private modules corp.example refuses the credentials of the mirror; see modmirror status", runbook_url: "docs/troubleshooting.md#a-source-of-private-modules-refuses-the-mirror"}
   - name: "a private source refuses a node of an older release, and has recovered for another node"
     interval: 1m
     input_series:
@@ -240,7 +240,7 @@ tests:
         alertname: ModmirrorPrivateSourceRefuses
         exp_alerts:
           - exp_labels: {job: "modmirror", match: "corp.example", severity: "warning"}
-            exp_annotations: {summary: "The source of the private modules corp.example refuses the credentials of the mirror", runbook_url: "docs/troubleshooting.md#a-source-of-private-modules-refuses-the-mirror"}
+            exp_annotations: {summary: "The source of the private modules corp.example refuses the credentials of the mirror; see modmirror status", runbook_url: "docs/troubleshooting.md#a-source-of-private-modules-refuses-the-mirror"}
   - name: "a node stops soon after the credentials were renewed"
     interval: 1m
     input_series:
@@ -948,7 +948,7 @@ tests:
         alertname: ModmirrorPrivateUpstreamSilent
         exp_alerts:
           - exp_labels: {job: "modmirror", match: "corp.example", severity: "warning"}
-            exp_annotations: {summary: "No node can reach the source of the private modules corp.example; stored versions are still served", runbook_url: "docs/troubleshooting.md#the-upstream-does-not-respond"}
+            exp_annotations: {summary: "No node can reach the source of the private modules corp.example; stored versions are still served; see modmirror status", runbook_url: "docs/troubleshooting.md#the-upstream-does-not-respond"}
   - name: "the upstream refuses a node"
     interval: 1m
     input_series:

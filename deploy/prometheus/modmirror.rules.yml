@@ -125,7 +125,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "The source of the private modules {{ $labels.match }} refuses the credentials of the mirror"
+          summary: "The source of the private modules {{ $labels.match }} refuses the credentials of the mirror; see modmirror status"
           runbook_url: docs/troubleshooting.md#a-source-of-private-modules-refuses-the-mirror
       # Nodes request the head about once an hour, and retry a failure within a minute, so many attempts have failed.
       - alert: ModmirrorTreeHeadOld
@@ -509,7 +509,7 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: No node can reach the source of the private modules {{ $labels.match }}; stored versions are still served
+          summary: No node can reach the source of the private modules {{ $labels.match }}; stored versions are still served; see modmirror status
           runbook_url: docs/troubleshooting.md#the-upstream-does-not-respond
       - alert: ModmirrorUpstreamRefuses
         expr: modmirror_problems{kind="upstream"} > 0
