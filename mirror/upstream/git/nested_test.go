@@ -3,6 +3,7 @@ package git
 import (
 	"context"
 	"errors"
+	"strings"
 	"testing"
 
 	"modmirror/mirror/artifact"
@@ -16,6 +17,9 @@ func TestStoredModuleThatIsAPackageOfItsParent(t *testing.T) {
 	r.commit("acme/app", "-old/go.mod\nutil/a.go: x\nunused/a.go: x\nlib/v2/a.go: x\nsub/go.mod: module "+root+"/sub/v3")
 	r.commit("acme/app", "sub/a.go: x\napi/a.proto: x\napi.go: x\ndeep/x/y/a.go: x\n"+
 		"gen/a.proto: x\ngen/tool/go.mod: module tool\ngen/tool/cmd/a.go: x")
+	const generator = `// Writes the client.\n\n//go:build ignore\n\npackage main`
+	r.commit("acme/app", "sdk/gen.go: "+generator+"\nmixed/a.go: "+generator+"\nmixed/b.go: x\n"+
+		"large/a.go: "+strings.Repeat("x", 2<<20))
 	s := r.source(func(c *Config) {
 		c.Recorded = func(_ context.Context, path string) ([]string, error) {
 			if path == root+"/unused" {
@@ -33,6 +37,9 @@ func TestStoredModuleThatIsAPackageOfItsParent(t *testing.T) {
 		"util/v2": false, // only the directory of v1 exists
 		"v2":      false,
 		"gone":    false,
+		"sdk":     false, // no build includes its Go file
+		"mixed":   true,
+		"large":   true,
 		"deep":    true,  // a directory below it has Go files
 		"api":     false, // it has no Go files
 		"gen":     false, // its Go files belong to another module

@@ -106,7 +106,7 @@ func (m *mod) markIfPackage(ctx context.Context, missing error) error {
 }
 
 // isPackageAtHead reports whether a parent module has a package in or below m's directory on the
-// default branch. The directory of a generated module may have only other files, such as .proto.
+// default branch. The directory of a generated module may have only .proto files and generators.
 func (m *mod) isPackageAtHead(ctx context.Context) (bool, error) {
 	if m.isRoot {
 		return false, nil
@@ -121,28 +121,57 @@ func (m *mod) isPackageAtHead(ctx context.Context) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	return hasGoFileOutsideModules(strings.Split(string(names), "\x00")), nil
+
+	const maxGenerators = 10
+	for i, name := range goFilesOutsideModules(strings.Split(string(names), "\x00")) {
+		if i == maxGenerators {
+			return true, nil
+		}
+
+		isIgnored, err := m.repo.isGenerator(ctx, head.hash, name)
+		if err != nil {
+			return false, err
+		}
+		if !isIgnored {
+			return true, nil
+		}
+	}
+	return false, nil
 }
 
-// hasGoFileOutsideModules reports whether one of the files is a Go file that none of the go.mod files
-// among them covers.
-func hasGoFileOutsideModules(files []string) bool {
+// goFilesOutsideModules returns the Go files that none of the go.mod files among the names covers.
+func goFilesOutsideModules(names []string) []string {
 	isModule := map[string]bool{}
-	for _, name := range files {
+	for _, name := range names {
 		if path.Base(name) == "go.mod" {
 			isModule[path.Dir(name)] = true
 		}
 	}
 
-	return slices.ContainsFunc(files, func(name string) bool {
-		if path.Ext(name) != ".go" {
-			return false
-		}
-		for ; name != path.Dir(name); name = path.Dir(name) {
-			if isModule[name] {
-				return false
+	return slices.DeleteFunc(names, func(name string) bool {
+		for dir := name; dir != path.Dir(dir); dir = path.Dir(dir) {
+			if isModule[dir] {
+				return true
 			}
 		}
-		return true
+		return path.Ext(name) != ".go"
 	})
+}
+
+// isGenerator reports whether a Go file begins like a program for "go generate", which no build includes.
+func (r *repo) isGenerator(ctx context.Context, commit, name string) (bool, error) {
+	const maxSize = 1 << 20
+	var text strings.Builder
+	err := r.readTo(ctx, &limitedWriter{w: &text, left: maxSize}, "cat-file", "blob", commit+":"+name)
+	if errors.Is(err, errOutputLimit) {
+		return false, nil
+	}
+	if err != nil {
+		return false, err
+	}
+
+	header, _, _ := strings.Cut("\n"+text.String(), "\npackage ")
+	return slices.ContainsFunc(strings.Split(header, "\n"), func(line string) bool {
+		return strings.TrimSpace(line) == "//go:build ignore"
+	}), nil
 }
