@@ -15,13 +15,14 @@ import (
 	"modmirror/cmd/e2e/harness"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/mirrortest/poll"
+	"modmirror/mirror/upstream/git/gittest"
 )
 
 // Two entries lead to one repository. Rules and removals hold under both paths.
 func TestRulesReachSecondEntry(t *testing.T) {
 	t.Parallel()
 	o := &branchOffice{Company: harness.NewCompany(t, 0)}
-	p := harness.CompanyLogin(o.Start(o.PrivateFlag(twinEntries(o)...)), o.AddReadToken("all", "*"))
+	p := harness.CompanyLogin(o.Start(o.PrivateFlag(twinEntries(gittest.New(t))...)), o.AddReadToken("all", "*"))
 
 	for named, other := range map[string]string{vanityModule: hiddenTwin, hiddenTwin: vanityModule} {
 		zip := zipAt(tagOf(other, 0))

@@ -23,7 +23,7 @@ var (
 const siteChanges = 4 // for each seed
 
 // An edge, an edge that keeps everything, and a mirror with bundles give the answers of their centre,
-// while random modules, rules, removals and readers change. docs/reference-limits.md and the doc of
+// while random modules, tags, rules, removals and readers change. docs/reference-limits.md and the doc of
 // package feature/edge list the intended differences.
 func TestSitesAnswerAsCentre(t *testing.T) {
 	t.Parallel()
@@ -213,6 +213,11 @@ func (c *comparison) compareBundle() {
 			return centre, site, notExported || centre.status == http.StatusNotFound ||
 				isInfo && strings.Contains(centre.body, "rule: hold")
 		})
+	}
+
+	list := c.ask(c.inner.Process, "", "/"+vanityModule+"/@v/list")
+	if c.isUntagged() && list.status == http.StatusOK && strings.Contains(list.body, untagged.Version) {
+		c.T.Errorf("the offline mirror lists %q, although the tag %s is deleted", list.body, untagged.Version)
 	}
 }
 

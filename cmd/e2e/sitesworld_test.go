@@ -37,6 +37,7 @@ type siteWorld struct {
 	*branchOffice
 	rand   *rand.Rand
 	config string // the flag with the private entries
+	host   *gittest.Host
 
 	paths    []string
 	tags     map[string]int   // the number of tags, by path
@@ -54,7 +55,8 @@ func newSiteWorld(o *branchOffice, seed uint64) *siteWorld {
 		w.release(path)
 	}
 
-	w.config = o.PrivateFlag(twinEntries(o)...)
+	w.host = gittest.New(o.T)
+	w.config = o.PrivateFlag(twinEntries(w.host)...)
 	w.versions = append(w.versions, tagOf(vanityModule, 0), tagOf(vanityModule, 1))
 	o.MustStop(o.centre)
 	o.centre = o.Start(w.config, "--list-ttl", "1ms", "--not-found-ttl", "1ms", "--no-look-ahead")
@@ -65,8 +67,7 @@ func newSiteWorld(o *branchOffice, seed uint64) *siteWorld {
 }
 
 // twinEntries creates a repository with two tags, and returns two entries that lead to it.
-func twinEntries(o *branchOffice) []string {
-	h := gittest.New(o.T)
+func twinEntries(h *gittest.Host) []string {
 	h.Create("shop/sdk",
 		gittest.Commit{Files: map[string]string{"go.mod": "module " + vanityModule + "\n"}, Tags: []string{"v1.0.0"}},
 		gittest.Commit{Files: map[string]string{"a.go": "package sdk\n"}, Tags: []string{"v1.1.0"}})
@@ -116,11 +117,22 @@ func (w *siteWorld) someTag() module.Version {
 	return tag
 }
 
-// change releases versions, and changes the policy, the removals and the readers.
+// isUntagged reports whether the tag of the version [untagged] is deleted. It goes, returns and goes.
+func (w *siteWorld) isUntagged() bool { return w.changes%3 != 0 }
+
+var untagged = tagOf(vanityModule, 0)
+
+// change releases versions, and changes a tag, the policy, the removals and the readers.
 func (w *siteWorld) change() {
 	w.changes++
 	for range 3 {
 		w.release(oneOf(w.rand, w.paths...))
+	}
+
+	if w.isUntagged() {
+		w.host.Git("shop/sdk", nil, "update-ref", "-d", "refs/tags/"+untagged.Version)
+	} else {
+		w.host.Git("shop/sdk", nil, "tag", "--force", untagged.Version, "main~")
 	}
 
 	w.policy = w.somePolicy()
