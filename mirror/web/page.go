@@ -96,7 +96,7 @@ func New(c Config) (*Page, error) {
 
 // ServeHTTP implements [http.Handler]. The request method must be GET or HEAD.
 func (p *Page) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	p.config.Site.Handler(p.serve).ServeHTTP(w, r)
+	p.config.Site.CompressingHandler(p.serve).ServeHTTP(w, r)
 }
 
 func (p *Page) serve(w http.ResponseWriter, r *http.Request) error {

@@ -15,6 +15,7 @@
 //   - Pages are complete without JavaScript.
 //   - The Content Security Policy allows only styles, scripts and images from this server.
 //   - No cache may keep a page, because pages depend on the reader's rights.
+//   - A page that shows a secret is never compressed.
 package layout
 
 import (
@@ -54,6 +55,8 @@ type Site struct {
 	config  Config
 	limiter *renderLimiter
 	pacer   pacer
+
+	compressors *Slots
 }
 
 // New returns a Site. It starts no goroutine.
@@ -67,6 +70,7 @@ func New(c Config) *Site {
 
 	s := &Site{config: c, pacer: pacer{debtEnds: lru.New[reader, time.Time](1 << 20)}}
 	s.limiter = newRenderLimiter(s)
+	s.compressors = s.NewSlots(maxCompressors, maxCompressors/2, "compressed pages")
 	return s
 }
 

@@ -59,7 +59,7 @@ func NewChanges(site *layout.Site, modules *stored.Modules) http.Handler {
 		modules: modules,
 		reports: lru.New[[2]string, *diff.Report](reportCacheBytes),
 	}
-	return site.Handler(p.serve)
+	return site.CompressingHandler(p.serve)
 }
 
 func (p *changesHandler) serve(w http.ResponseWriter, r *http.Request) error {

@@ -56,7 +56,7 @@ func (p *codeHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		serve = p.serveRaw
 	}
 
-	p.site.Handler(func(w http.ResponseWriter, r *http.Request) error {
+	p.site.CompressingHandler(func(w http.ResponseWriter, r *http.Request) error {
 		if isQuery, err := p.resolveQuery(w, r); isQuery {
 			return err
 		}

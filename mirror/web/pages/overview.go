@@ -75,7 +75,7 @@ const overviewPrefix = "/modules/"
 func NewOverview(c OverviewConfig) http.Handler {
 	const cacheBytes = 16 << 20
 	s := &overviewHandler{OverviewConfig: c, contents: lru.New[contentsKey, *contents](cacheBytes)}
-	return c.Site.Handler(s.serve)
+	return c.Site.CompressingHandler(s.serve)
 }
 
 func (s *overviewHandler) serve(w http.ResponseWriter, r *http.Request) error {

@@ -67,7 +67,7 @@ func (p *searchHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.URL.Path == "/search" {
 		serve = p.serveSearch
 	}
-	p.config.Site.Handler(serve).ServeHTTP(w, r)
+	p.config.Site.CompressingHandler(serve).ServeHTTP(w, r)
 }
 
 // indexReader implements [index.Reader] for one request.
