@@ -12,6 +12,7 @@ import (
 	"golang.org/x/mod/semver"
 
 	"modmirror/mirror/web/layout"
+	"modmirror/mirror/web/stored"
 )
 
 // pastedRef is a package or module reference that a user has pasted into the search box.
@@ -90,6 +91,11 @@ func (p *searchHandler) redirectForPasted(r *http.Request, data *searchResults) 
 
 	l := locator{site: p.config.Site, modules: p.config.Stored}
 	if found, anchor := l.locate(r, ref.Version); found != "" {
+		// Without a zip there is no documentation, but the module's page offers to fetch it.
+		v, err := p.config.Stored.Find(r, module.Version{Path: found, Version: ref.Version.Version})
+		if err == nil && v.State() == stored.ModOnly {
+			return layout.ModuleURL(found, ref.Version.Version)
+		}
 		return layout.PackageURL(found, ref.Version.Version) + ref.query + cmp.Or(ref.anchor, anchor)
 	}
 	if strings.Contains(importPath, "/") {

@@ -53,6 +53,7 @@ func TestLibraryRanksAboveNestedPackageOfItsName(t *testing.T) {
 
 func TestPastedTextLeadsToThePage(t *testing.T) {
 	n := newLibraryNode(t)
+	n.stored.Add("a.org/nozip@v1.0.0", nil).Zip = nil
 	for text, want := range map[string]string{
 		"https://pkg.go.dev/a.org/net@v1/http2?GOOS=js#Server": "/pkg/a.org/net/http2@v1?GOOS=js#Server",
 		"https://a.org/net/tree/main/http2/":                   "/pkg/a.org/net/http2",
@@ -65,6 +66,7 @@ func TestPastedTextLeadsToThePage(t *testing.T) {
 		"http2.Server":                "/pkg/a.org/net/http2@v1.0.0#Server",
 		"gopkg.in/yaml.v3.Marshal":    "/pkg/gopkg.in/yaml.v3#Marshal",
 		"A.org/big/CHI/v5/middle":     "/pkg/a.org/Big/chi/v5/Middle",
+		"a.org/nozip":                 "/modules/a.org/nozip",
 		"a.org/net/":                  "",
 		"http2.Absent":                "",
 		`" // @ #`:                    "",
