@@ -243,7 +243,7 @@ func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 		useRules(c, api.TestPolicy, atFullEdge, n.policy.Test, longTimeout).
 			or(changeRules(c, api.ApplyPolicy, atFullEdge, n.policy.Apply, longTimeout)),
 		useRules(c, api.ListBlocks, atEdge, n.rules.blocks.List, longTimeout),
-		useRules(c, api.ChangeBlocks, atCentre, n.rules.blocks.Change, longTimeout),
+		changeRules(c, api.ChangeBlocks, atCentre, n.rules.blocks.Change, longTimeout),
 		useRules(c, api.ListShadowed, atFullEdge, n.rules.blocks.ListShadowed, longTimeout),
 		changeRules(c, api.DecideShadowed, atCentre, n.rules.blocks.Decide, longTimeout),
 		useRules(c, api.DismissMovedTags, atFullEdge, n.tagAlarm.Dismiss, shortTimeout),
