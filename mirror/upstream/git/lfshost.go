@@ -48,7 +48,7 @@ func (r *repo) downloadLFS(ctx context.Context, download *lfs.Download) error {
 		return r.remote.contactHost(ctx, lfsLane, func(c call) error {
 			endWait()
 			if err := r.clones.makeSpace(r); err != nil {
-				return err
+				return fmt.Errorf("%v: %w", err, artifact.ErrUnavailable)
 			}
 			return download.Continue(ctx, func() (*lfs.Server, error) { return r.remote.lfsServer(ctx, c) })
 		})
@@ -60,15 +60,19 @@ func (r *repo) downloadLFS(ctx context.Context, download *lfs.Download) error {
 // err, because a refusal by an LFS server says nothing about the git host or other modules.
 func lfsError(err error, plan lfsPlan) error {
 	cause := artifact.WithoutClass(err.Error(), artifact.ErrUnavailable)
-	failed := func(advice string) error {
-		return answeredError{fmt.Errorf("its Git LFS files cannot be fetched: %s%s: %w",
-			cause, advice, artifact.ErrUnavailable)}
+	failed := func(advice string, class error) error {
+		return answeredError{artifact.WithText(class, "its Git LFS files cannot be fetched: "+cause+advice)}
 	}
 
 	if fault := retry.Of(err); fault != nil {
-		return &retry.Fault{Err: failed(""), Since: fault.Since, NotBefore: fault.NotBefore}
+		return &retry.Fault{Err: failed("", artifact.ErrUnavailable), Since: fault.Since, NotBefore: fault.NotBefore}
 	}
-	return failed(plan.advice())
+	if artifact.IsOutage(err) {
+		return failed("", artifact.ErrUnavailable)
+	}
+
+	// This must not count as an outage, or lists would omit the version for as long as it fails.
+	return failed(plan.advice(), artifact.ErrMalformed)
 }
 
 // lfsServer finds the repository's LFS server as git-lfs does, but ignores the repository's .lfsconfig.

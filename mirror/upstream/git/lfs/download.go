@@ -1,6 +1,7 @@
 package lfs
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
@@ -14,6 +15,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/stall"
 )
 
@@ -139,7 +141,7 @@ func (d *Download) fetch(ctx context.Context, server *Server, link Link, p *part
 
 	hash := sha256.New()
 	if _, err := io.Copy(hash, d.Content(p.Object)); err != nil {
-		return err
+		return diskError(err)
 	}
 	if hex.EncodeToString(hash.Sum(nil)) != p.OID {
 		return errOtherContent
@@ -149,6 +151,11 @@ func (d *Download) fetch(ctx context.Context, server *Server, link Link, p *part
 }
 
 var errOtherContent = errors.New("its content does not have the size and SHA-256 of its pointer")
+
+// diskError returns the error for a failed read or write of the file, without its name.
+func diskError(err error) error {
+	return fmt.Errorf("the mirror's disk: %v: %w", cmp.Or(errors.Unwrap(err), err), artifact.ErrUnavailable)
+}
 
 // receive appends the body of a response to a part, until that has its size.
 func (d *Download) receive(ctx context.Context, resp *http.Response, p *part) error {
@@ -160,7 +167,7 @@ func (d *Download) receive(ctx context.Context, resp *http.Response, p *part) er
 	for p.kept < p.Size {
 		n, readErr := resp.Body.Read(chunk[:min(int64(len(chunk)), p.Size-p.kept)])
 		if _, err := d.file.WriteAt(chunk[:n], p.offset+p.kept); err != nil {
-			return errors.Unwrap(err) // without the name of the temporary file
+			return diskError(err)
 		}
 		p.kept += int64(n)
 		if n > 0 {

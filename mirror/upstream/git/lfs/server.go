@@ -60,7 +60,7 @@ type statusError struct {
 
 func (e *statusError) Error() string {
 	text := strings.TrimSpace(fmt.Sprintf("%s responds with %d %s", e.host, e.status, http.StatusText(e.status)))
-	if e.message == "" {
+	if e.message == "" || e.message == http.StatusText(e.status) {
 		return text
 	}
 	return text + ": " + e.message
@@ -248,9 +248,6 @@ func (s *Server) failure(resp *http.Response) error {
 	// Object storage responds with XML, which may quote the signature. So only JSON gives a message.
 	var reason struct{ Message string }
 	_ = json.NewDecoder(io.LimitReader(resp.Body, maxErrorBytes)).Decode(&reason)
-	if reason.Message == http.StatusText(resp.StatusCode) {
-		reason.Message = ""
-	}
 
 	err := &statusError{host: resp.Request.URL.Host, status: retry.StatusOf(resp), message: s.Conceal(reason.Message)}
 	return retry.MarkStatus(err, err.status, resp.Header)
