@@ -24,7 +24,8 @@ const (
 	// WholeWindow waits until a problem has lasted for the retry window, because the last response
 	// may select an older version, or deny a new one.
 	WholeWindow
-	// UntilDown is like WholeWindow, but a slow or refusing source does not count as a problem.
+	// UntilDown is like WholeWindow, but a slow or refusing source does not count as a problem. A
+	// request to git is awaited to its end, because the host's health may rest on other repositories.
 	UntilDown
 	// ToTheEnd never gives up, because there is no stored answer.
 	ToTheEnd
@@ -77,7 +78,10 @@ func (m *Monitor) keepsWaiting(ctx context.Context, path string, waited time.Dur
 
 	// A stall may be that of another module, so a slow source still gets time for its round trips.
 	needsTime := health.State == retry.Up && waited < m.config.StaleWait+6*health.Latency
-	if needsTime || p == UntilDown && health.MayWork() {
+	if needsTime {
+		return true
+	}
+	if p == UntilDown && (health.MayWork() || m.config.Private.IsFromGit(path)) {
 		return true
 	}
 

@@ -26,7 +26,8 @@ type hosts struct {
 	mu    sync.Mutex
 	known map[string]*service // keyed by scheme, host and port; guarded by mu
 
-	last atomic.Pointer[contact]
+	last     atomic.Pointer[contact]
+	branches branchQueries
 }
 
 // contact is an attempt to list the refs of a repository.

@@ -46,11 +46,16 @@ func (r *repo) list(ctx context.Context) (*refs, error) {
 // result's done method.
 func (r *remote) listRefsWithRetry(ctx context.Context) (*refsWriter, error) {
 	v := r.source.service(r.origin)
-	if v.owesAttempt(r) {
-		out, err := r.listRefsOnce(ctx)
-		return out, v.health.Note(r.url, err)
+	if !v.owesAttempt(r) {
+		out, err := retry.Ask(ctx, v.health, r.url, r.listRefsOnce, (*refsWriter).done)
+		needsOwnResponse := retry.Of(err) != nil && r.source.hosts.branches.awaits(r) && v.isOnlyPresumedDown(r)
+		if !needsOwnResponse {
+			return out, err
+		}
 	}
-	return retry.Ask(ctx, v.health, r.url, r.listRefsOnce, (*refsWriter).done)
+
+	out, err := r.listRefsOnce(ctx)
+	return out, v.health.Note(r.url, err)
 }
 
 // listRefsOnce makes one attempt for [remote.listRefsWithRetry].
@@ -60,6 +65,9 @@ func (r *remote) listRefsOnce(ctx context.Context) (*refsWriter, error) {
 	err := r.listRefs(ctx, out)
 	if ctx.Err() == nil {
 		r.source.noteListing(r, err)
+		if err != nil {
+			r.failedAt.Store(new(time.Now()))
+		}
 	}
 
 	if err != nil {

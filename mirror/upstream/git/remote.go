@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"modmirror/mirror/artifact"
@@ -22,6 +23,8 @@ type remote struct {
 	origin string // scheme, host and port of url; "" for a file
 
 	onListing func() // called before each attempt to list the refs, also that of a probe
+
+	failedAt atomic.Pointer[time.Time] // when a listing last failed, or nil
 
 	mu         sync.Mutex // guards the fields below
 	currentURL string     // the URL in use: url, or the target of its redirect

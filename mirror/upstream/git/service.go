@@ -30,6 +30,7 @@ type service struct {
 	isDown         bool // whether the last probe found that only the git service fails
 	hangs          bool // a listing has long been waiting, and no other has got a packet since
 	declines       bool // the last failure showed no outage
+	hostFails      bool // the last probe of the host itself has failed
 
 	firstFailure, lastFailure time.Time // of the listings in failed
 }
@@ -67,6 +68,10 @@ func (v *service) probe(ctx context.Context) (err error) {
 		isDown = v.stillFails(ctx, candidates[0])
 	} else {
 		err = v.probeHost(ctx)
+		v.mu.Lock()
+		v.hostFails = err != nil
+		v.mu.Unlock()
+
 		isDown = err == nil && v.failsForAll(ctx)
 	}
 

@@ -207,6 +207,8 @@ func (s *Source) Query(ctx context.Context, modulePath, query string) (b []byte,
 	}
 
 	mv := module.Version{Path: modulePath, Version: query}
+	defer s.hosts.branches.begin(mv)()
+
 	err = s.withModule(ctx, mv, time.Now(), s.forQuery(mv), func(m *mod) error {
 		i, err := m.stat(ctx, query)
 		if err == nil && m.hasLeftStoredCommit(ctx, query, i) {
