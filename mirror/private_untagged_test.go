@@ -1,6 +1,7 @@
 package mirror
 
 import (
+	"context"
 	"fmt"
 	"net/http"
 	"slices"
@@ -55,6 +56,30 @@ func TestModuleWithoutTagsCanStillBeInstalled(t *testing.T) {
 			g.want(secretPath+"v1.8.0.zip", 200, "PK")
 		})
 	}
+}
+
+// headHost is a [tagHost] whose @latest is a commit once it has no tags.
+type headHost struct{ *tagHost }
+
+const headCommit = "v0.0.0-20200101000000-999999999999"
+
+func (h headHost) Versions(ctx context.Context, path string) ([]byte, error) {
+	list, err := h.tagHost.Versions(ctx, path)
+	return artifact.FormatList(artifact.ParseList(list, path)), err
+}
+
+func TestListStoresTheCommitThatReplacesAllTags(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g, h := newTagRig(t, nil, func(c *setup) { c.Upstream = headHost{c.Upstream.(*tagHost)} })
+		g.up.Add(secretV.Path + "@" + headCommit + "\n-- a.go --\n")
+
+		h.setTags(headCommit + "=9")
+		g.want(secretPath+"list", 200, "", asAgent("Renovate/44.0.0"))
+
+		h.fail(artifact.ErrUnavailable)
+		g.wantListed("", headCommit)
+		g.want(secretPath+headCommit+".mod", 200, "module")
+	})
 }
 
 // The names of these versions do not fit into one response of the catalog.

@@ -1,6 +1,7 @@
 package offer
 
 import (
+	"bytes"
 	"context"
 	"hash/maphash"
 	"strings"
@@ -25,7 +26,8 @@ import (
 // outage hides only versions above the newest stored go.mod, so this file stores the go.mod and the
 // info of the latest listed version. No client waits for that.
 //
-// It does so only for modules with a stored version, because an outage shortens no other list.
+// It does so only for modules with a stored version, because an outage shortens no other list. It
+// stores no tag from private git, whose go.mod comes with its zip and would make the tag permanent.
 
 const (
 	maxLatestFetches = 8           // modules at a time
@@ -62,15 +64,39 @@ func (f *Filter) NoteListed(ctx context.Context, req artifact.Request, a *resolv
 		return
 	}
 
-	cause := latestCause{path: req.Module.Path, response: maphash.Bytes(responseSeed, a.Body)}
-	f.storeLatestLater(ctx, cause, func(context.Context) []string { return versionsIn(req.Op, a) })
+	path := req.Module.Path
+	cause := latestCause{path: path, response: maphash.Bytes(responseSeed, a.Body)}
+	listed := func(context.Context) []string {
+		if req.Op == artifact.OpList {
+			return artifact.ParseList(a.Body, path) // without its notes
+		}
+		return versionsIn(req.Op, a)
+	}
+
+	switch {
+	case !f.config.Private.IsFromGit(path):
+		f.storeLatestLater(ctx, cause, listed)
+	case req.Op == artifact.OpList && !bytes.HasPrefix(a.Body, []byte("v")): // it has no version
+		f.storeLatestLater(ctx, cause, func(ctx context.Context) []string { return f.commitInPlaceOfTags(ctx, path) })
+	}
+}
+
+// commitInPlaceOfTags returns the commit that is @latest, if all held versions have lost their tags.
+// In an outage, "go install" of such a version needs its go.mod.
+func (f *Filter) commitInPlaceOfTags(ctx context.Context, path string) []string {
+	all, _ := f.config.Resolver.Catalog.Held(ctx, path, nil) // after an error, a later list tries again
+	offered, _ := f.config.Resolver.Held(ctx, path, nil)
+	if len(all) == 0 || len(offered) > 0 {
+		return nil
+	}
+	return filterVersions(f.lastOffered(ctx, artifact.OpLatest, path), module.IsPseudoVersion)
 }
 
 // NoteFetched must be called after a client has got a new artifact. It may be the first one of a
 // module that has been listed before.
 func (f *Filter) NoteFetched(ctx context.Context, req artifact.Request) {
 	path := req.Module.Path
-	if req.Kind == artifact.Info {
+	if req.Kind == artifact.Info || f.config.Private.IsFromGit(path) {
 		return
 	}
 	if _, err := f.config.Resolver.Index.Listing(ctx, path); err != nil {
@@ -89,9 +115,8 @@ func (f *Filter) NoteFetched(ctx context.Context, req artifact.Request) {
 func (f *Filter) storeLatestLater(ctx context.Context, cause latestCause, offered func(context.Context) []string) {
 	path := cause.path
 
-	// A private go.mod from git is stored with its zip, which would make the tag permanent. The go
-	// command reads no go.mod of a toolchain.
-	if f.config.Resolver.IsOffline() || f.config.Private.IsFromGit(path) || path == toolchain.Path {
+	// The go command reads no go.mod of a toolchain.
+	if f.config.Resolver.IsOffline() || path == toolchain.Path {
 		return
 	}
 
