@@ -129,7 +129,12 @@ func TestFromRefusalToWaiver(t *testing.T) {
 			z.t.Errorf("the go command cuts this off: %s", refusal)
 		}
 		anonymous.want(200, "GET "+page, "", "deny example.com v1.0.0", "hold example.com/m0 for 7d", "sec@example.com",
-			"/diff/example.com/m0?from=v0.9.0&to=v1.0.0", "Sign in to request")
+			"Sign in to request")
+		const changes = "/diff/example.com/m0?from=v0.9.0&to=v1.0.0"
+		boss.want(200, "GET "+page, "", changes)
+		if strings.Contains(dev.want(200, "GET "+page, ""), "/diff/") {
+			z.t.Error("a developer gets a link to changes that only an admin can see")
+		}
 		anonymous.want(200, "POST "+page, "check=1", "hold example.com/m0 for 7d")
 		anonymous.want(401, "POST "+page, "reason=x")
 		dev.with("Sec-Fetch-Site", "cross-site").want(403, "POST "+page, "reason=x")
@@ -155,6 +160,7 @@ func TestFromRefusalToWaiver(t *testing.T) {
 		boss.want(400, "POST /admin/waivers/approve", "id="+id+"|until=1999-01-01", "is not a date within")
 		dev.want(403, zip(0), "")
 
+		second := other.ask(ms[0])
 		var approvals sync.WaitGroup // at once, on three nodes
 		for i, id := range []string{id, dev.ask(ms[1]), dev.ask(ms[2])} {
 			there := visitor{t: z.t, node: z.nodes[i], secret: boss.secret}
@@ -164,6 +170,8 @@ func TestFromRefusalToWaiver(t *testing.T) {
 		for i, n := range z.nodes {
 			visitor{t: z.t, node: n}.want(200, zip(i), "")
 		}
+		boss.want(200, "GET /admin/waivers", "", "another waiver is in force")
+		boss.want(200, "POST /admin/waivers/decline", "id="+second+"|reason=twice", "another waiver is in force")
 		boss.want(403, "POST /admin/waivers/decline", "id="+id+"|reason=late", "token boss has already decided")
 		boss.want(200, "POST /admin/waivers/decline", "id="+dev.ask(ms[3])+"|reason=<i>never", "is declined")
 		dev.want(200, "GET /refused/"+ms[3].String(), "", "<i>never", "Request a waiver")
@@ -244,6 +252,7 @@ func TestAdminPages(t *testing.T) {
 		ci.want(200, "GET /v1/me", "", "example.com/b")
 		ci.want(403, "GET /admin/tokens", "")
 		boss.want(400, "POST /admin/tokens/add", "name=<i>|read=example.com|lifetime=1d")
+		boss.want(400, "POST /admin/tokens/add", "name=url|read=https://example.com/a|lifetime=Never", "https://example.com/a\" is not")
 		if strings.Contains(boss.want(200, "GET /admin/tokens?q=example.com/b", "", "<strong>ci"), "<strong>boss") {
 			z.t.Error("the filter has no effect")
 		}
@@ -252,7 +261,7 @@ func TestAdminPages(t *testing.T) {
 		boss.want(200, "POST /admin/tokens/revoke", "token=ci", "Revoke the token ci?")
 		boss.want(400, "POST /admin/tokens/revoke", "person=CI|confirmed=1", "The CI token ci and its logins stay valid")
 		next.want(200, zip, "")
-		boss.want(200, "POST /admin/removals/change", "target="+m.Path+"@v9.9.9|reason=bad|confirmed=1", "its zip was not stored")
+		boss.want(200, "POST /admin/removals/change", "target="+m.Path+"@v1.9.9|reason=bad|confirmed=1", "its zip was not stored")
 		boss.want(200, "POST /admin/removals/change", "target="+m.String()+"|reason=<i>bad", "Remove "+m.String()+"?")
 		boss.want(200, zip, "")
 		boss.want(200, "GET /admin/ledger", "", m.String(), "fetched")

@@ -105,13 +105,21 @@ func (s Waivers) Decline(r api.Request, q api.WaiverDecision) (api.Waiver, error
 		return api.Waiver{}, err
 	}
 
+	rules, err := s.Policies.Current(r.Context())
+	if err != nil {
+		return api.Waiver{}, err
+	}
+
 	replica := s.Policies.raft.Replica
 	command := catalog.DecideCommand{ID: request.ID, Decision: request.Decision}
 	if err := replica.Policies.Decide(r.Context(), command); err != nil {
 		return api.Waiver{}, err
 	}
 	s.notify("waiver declined", request)
-	return s.view(request, nil), nil
+
+	waiver := s.view(request, rules)
+	s.warnIfWaived(&waiver, rules)
+	return waiver, nil
 }
 
 // withDecision returns the open waiver request that body identifies, with the decision filled in.

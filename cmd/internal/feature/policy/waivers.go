@@ -63,6 +63,9 @@ func (s Waivers) List(r api.Request, _ api.None) ([]api.Waiver, error) {
 	for _, w := range requests {
 		if r.Caller.Admin || w.Owner == r.Caller.Name {
 			waiver := s.view(w, rules)
+			if w.IsOpen() {
+				s.warnIfWaived(&waiver, rules)
+			}
 			if err := s.markIfOverruled(ctx, &waiver); err != nil {
 				return nil, err
 			}
@@ -107,6 +110,15 @@ func (s Waivers) view(req catalog.Waiver, rules *policy.Policy) api.Waiver {
 		waiver.State = api.WaiverWithdrawn
 	}
 	return waiver
+}
+
+// warnIfWaived adds a warning to an open or declined request if another waiver has the same effect.
+func (s Waivers) warnIfWaived(request *api.Waiver, rules *policy.Policy) {
+	mv := module.Version{Path: request.Module, Version: request.Version}
+	if rules.Waives(mv, request.Rules, s.Policies.Now()) {
+		request.Warnings = append(request.Warnings,
+			"another waiver is in force, so these rules do not refuse "+mv.String()+" now; see modmirror policy show")
+	}
 }
 
 // markIfOverruled sets the state of an approved waiver to [api.WaiverOverruled] if its version is

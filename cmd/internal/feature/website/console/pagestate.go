@@ -2,6 +2,7 @@ package console
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -9,6 +10,7 @@ import (
 	"strings"
 
 	"modmirror/cmd/internal/api"
+	"modmirror/mirror/artifact"
 	"modmirror/mirror/web/layout"
 )
 
@@ -80,7 +82,13 @@ func call[Q, R any](v *pageState, e api.Endpoint[Q, R], request Q) (response R, 
 	if err != nil {
 		return response, err
 	}
-	return e.Invoke(v.config.Bindings(), api.Request{Request: v.r, Caller: caller}, request)
+
+	response, err = e.Invoke(v.config.Bindings(), api.Request{Request: v.r, Caller: caller}, request)
+	if caller.Admin && errors.Is(err, artifact.ErrBadRequest) {
+		// The message quotes the admin's input. The text for clients would hide a URL in it.
+		err = layout.BadRequest("%s", artifact.WithoutClass(err.Error(), artifact.ErrBadRequest))
+	}
+	return response, err
 }
 
 func (v *pageState) field(name string) string {

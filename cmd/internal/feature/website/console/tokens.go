@@ -51,7 +51,7 @@ func showTokens(v *pageState) error {
 // secondsField parses a form field as a duration, and returns it in seconds. zeroWord is the input
 // that stands for 0, such as "never".
 func (v *pageState) secondsField(name, zeroWord string) (int64, error) {
-	if v.field(name) == zeroWord {
+	if strings.EqualFold(v.field(name), zeroWord) {
 		return 0, nil
 	}
 	d, err := units.ParseDuration(v.field(name))
