@@ -52,6 +52,7 @@ func (s *Server) queryLocal(ctx context.Context, q nodeQuery) (nodeAnswer, error
 
 	slices.Sort(q.Calls)
 	for _, e := range snapshot.Entries {
+		e.Steps = s.freezes.stepsOf(e)
 		e.Start = convert(e.Start)
 		if a.HidesClients && e.Client != "" {
 			e.Err = strings.ReplaceAll(e.Err, e.Client, "the client")

@@ -47,7 +47,8 @@ type Config struct {
 
 // Server answers queries about requests.
 type Server struct {
-	config Config
+	config  Config
+	freezes freezes
 	// Admins have slots of their own, so that other clients cannot keep them waiting.
 	adminQueries, ownQueries task.Semaphore
 }

@@ -133,3 +133,16 @@ func TestOwnListHasOnlyWhatTheResponsesHad(t *testing.T) {
 		t.Errorf("got %s, want %s", got, want)
 	}
 }
+
+func TestFreezeReplacesTheStepsThatItInterrupted(t *testing.T) {
+	r := try("n1", abandoned, step(trace.Balancer, 5), step(trace.SumDB, 1), step(trace.Upstream, 45))
+	var f freezes
+	f.add(period{r.Start, r.Start.Add(4 * time.Second)})
+	f.add(period{r.Start.Add(8 * time.Second), r.Start.Add(50 * time.Second)})
+	r.Steps = f.stepsOf(r.Entry)
+
+	const want = "[balancer 5.0s sumdb@n1 1.0s upstream@n1 2.0s node n1 42.0s upstream@n1 1.0s]"
+	if got := fmt.Sprint(r.listed().Steps); got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}
