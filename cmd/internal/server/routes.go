@@ -91,6 +91,7 @@ func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 		IsEdge:       !n.role.isPrimary,
 		HasProxies:   len(n.config.Access.Trusted) > 0,
 	})
+	n.parts.onRun(requestLists.Run)
 	waivers := policy.Waivers{Policies: n.policy, Mirror: m}
 	tokens := signin.Tokens{
 		Raft:    n.cluster.Raft,
