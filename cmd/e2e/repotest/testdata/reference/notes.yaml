@@ -95,7 +95,9 @@ settings:
   log-level: "`info` logs failed and slow requests. `debug` logs all requests, and the names of private modules."
   access-log: See [the access log](monitoring.md#access-log).
   otlp-endpoint: >-
-    The node appends `/v1/traces`, if that is missing. With `env`, it also reads `OTEL_EXPORTER_OTLP_HEADERS`, and prefers the variables for `TRACES`.
+    The node appends `/v1/traces`, if that is missing. After a 404, it tries the URL's own path.
+    With `env`, it also reads `OTEL_EXPORTER_OTLP_HEADERS`, `_CERTIFICATE`, `_CLIENT_CERTIFICATE`, `_CLIENT_KEY`, `_COMPRESSION` and `_TIMEOUT`, and prefers the variables for `TRACES`.
+    `OTEL_SDK_DISABLED=true` or `OTEL_TRACES_EXPORTER=none` then turns the export off.
     See [traces](monitoring.md#tracing-and-telemetry).
   otlp-header-file: One header a line. If the file becomes invalid, the node keeps the last valid headers.
   max-connections: The connection that has been idle longest is closed first. The node uses at most 3/4 of what `ulimit -n` leaves after 256 files for its store.
@@ -131,7 +133,7 @@ metrics:
     and `damaged` (the cached copy was corrupt).
   modmirror_mirror_ingest_seconds: >-
     An ingest is the download, verification and commit of a new file, on the node that fetches it.
-    The stages add up [the steps](troubleshooting.md#a-build-is-slow-or-fails): `record` has `sumdb`, `download` has `upstream` and `git`,
+    The stages add up [the steps](troubleshooting.md#a-build-is-slow-or-fails): `record` has `sumdb`, `download` has `upstream`, `git` and an edge's `pull`,
     `check` has `verify`, `store` has `store`, and `publish` has `copy` and `commit`.
   modmirror_upstream_seconds: It also counts git hosts and checksum databases.
   modmirror_mirror_look_ahead_total: >-
