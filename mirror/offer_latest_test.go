@@ -179,6 +179,7 @@ func TestUnavailableZipNamesAStoredVersion(t *testing.T) {
 			}
 
 			g.want(libPath+"@v/v1.1.0.zip", 503, "use the stored "+c.want+"; to select only stored versions, append /cached-only")
+			g.want(libPath+"@v/v1.1.0.info", 503, "use the stored "+c.want)
 			g.want(artifact.CachedOnlyPrefix+libPath+"@latest", 200, c.want)
 			g.want(libPath+"@v/"+c.want+".zip", 200, "")
 		})

@@ -19,7 +19,7 @@ func (m *Mirror) noteServed(ctx context.Context, req artifact.Request, c openRes
 	}
 }
 
-// storedVersionError is the failure to get a zip while another version of its module is stored. An
+// storedVersionError is the failure to get a version while another one of its module is stored. An
 // outage does not hide the newer version, so "go get MODULE@latest" ends with this error.
 type storedVersionError struct {
 	error
@@ -33,12 +33,13 @@ func (e *storedVersionError) advice() string {
 		artifact.CachedOnlyPrefix + " to the URL in GOPROXY\n"
 }
 
-// withStoredVersion adds advice to the error for a zip that is unavailable. The advice names the
-// version that this client would get as @latest from /cached-only.
+// withStoredVersion adds advice to the error for an unavailable zip or info. The advice names
+// the version that this client would get as @latest from /cached-only.
 func (m *Mirror) withStoredVersion(ctx context.Context, rd *reader, req artifact.Request, err error) error {
 	status := StatusOf(err)
 	isUnavailable := status == http.StatusServiceUnavailable || status == http.StatusGatewayTimeout
-	if !isUnavailable || req.Kind != artifact.Zip || req.CachedOnly {
+	selectsVersion := req.Kind == artifact.Zip || req.Kind == artifact.Info // a go.mod may only be required
+	if !isUnavailable || !selectsVersion || req.CachedOnly {
 		return err
 	}
 
