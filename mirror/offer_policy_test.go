@@ -196,7 +196,7 @@ func TestFeedsAndWaiversReachTheMemory(t *testing.T) {
 		g.malicious.Store(1)
 		g.want(zip, 403, "MAL-1")
 		g.want(helloPath+"v1.9.0.info", 403, "MAL-1") // upstreams delete malware, and a 404 would send the client to its repository
-		g.apply(rules + "waivers: [{module: example.com, owner: o, reason: r, until: 2030-01-01}]")
+		g.apply(rules + "waivers: [{module: example.com, rule: MAL-1, owner: o, reason: r, until: 2030-01-01}]")
 		if got := g.want(zip, 200, "").header.Get("Cache-Control"); got != shortCached[0] {
 			t.Errorf("HTTP caches keep the zip beyond its waiver: %s", got)
 		}
