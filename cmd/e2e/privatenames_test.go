@@ -194,3 +194,26 @@ func TestExportRefusesAFeedWithAPrivateName(t *testing.T) {
 
 	g.WantContains(g.export(exitFailure, "rules.tar", "--with-rules"), "outside --with-private: "+secret.Path)
 }
+
+func TestEdgeShowsNoSecretName(t *testing.T) {
+	t.Parallel()
+	o := newBranchOffice(t, "*")
+	o.MustStop(o.centre)
+	o.startCentre("--private", "hr.example.test/*"+secretWord+"*,it.example.test/"+secretWord+"/*")
+	accessLog := filepath.Join(o.Dir, "access.log")
+	edge := o.startEdge("--access-log", accessLog)
+
+	o.WantStatus(edge, "/hr.example.test/big-"+secretWord+"-plan/@v/v1.0.0.zip", http.StatusForbidden)
+	o.WantStatus(edge, "/it.example.test/"+secretWord+"/api/@v/list", http.StatusForbidden)
+	o.WantStatus(edge, "/it.example.test/"+secretWord+"/@v/list", http.StatusNotFound)
+	requests := o.MustRun("requests", "--data-dir", o.dir)
+	o.WantContains(requests, "403")
+	o.MustStop(edge)
+
+	shown := map[string]string{"log": edge.Output(), "access log": harness.ReadFile(t, accessLog), "requests": requests}
+	for place, text := range shown {
+		if strings.Contains(text, secretWord) {
+			t.Errorf("a secret name is in the edge's %s:\n%s", place, text)
+		}
+	}
+}
