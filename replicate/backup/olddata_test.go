@@ -220,3 +220,22 @@ func TestRestoreReportsLostUploads(t *testing.T) {
 		must(t, v.says(o, namesUpload).Err())
 	})
 }
+
+// A bucket may have an earlier policy than the old data, and the node compares them by their times.
+func TestRepeatedPolicyKeepsItsTime(t *testing.T) {
+	m := newRestrictedMirror(t)
+	policyTime := func() (at time.Time) {
+		withNode(t, m.s.dir, func(n *replicate.Node) {
+			p, err := n.Policies.Policy(t.Context(), latestPolicy)
+			must(t, err)
+			at = p.Time
+		})
+		return at
+	}
+
+	want := policyTime()
+	m.says(m.replace)
+	if got := policyTime(); got.Before(want) {
+		t.Errorf("the policy is from %v, want %v", got, want)
+	}
+}

@@ -20,11 +20,13 @@ func Repeat(path string, commands []Command, now, policyTime time.Time) error {
 	}
 
 	err := c.Update(func(tx Tx) error {
-		clock, err := tx.clock()
-		if err != nil {
+		if err := tx.setSuccessorLevel(); err != nil {
 			return err
 		}
-		err = errors.Join(tx.setSuccessorLevel(), tx.setClock(max(clock, policyTime.UnixMicro())))
+		clock, err := tx.clock()
+		if err == nil && policyTime.UnixMicro() > clock {
+			err = tx.setClock(policyTime.UnixMicro())
+		}
 		if err := errors.Join(err, tx.skipAuditNumbers(now)); err != nil {
 			return err
 		}
