@@ -70,12 +70,15 @@ func (r *ContinuousReport) incomplete() string {
 func formatMoment(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 
 // printMoment prints the point in time that was restored, and which changes may be lost.
-func (r *ContinuousReport) printMoment(w io.Writer, p catalog.Point) {
+func (r *ContinuousReport) printMoment(w io.Writer, p catalog.Point, hasOldData bool) {
 	fmt.Fprintf(w, "continuous backup of cluster %s at entry %d, as of %s", p.Cluster, p.Index, formatMoment(r.Moment))
 	if r.Earlier {
 		fmt.Fprintf(w, "; the changes up to %s are left out\n", formatMoment(r.Span.Last))
-	} else {
-		fmt.Fprintln(w, ", its last restore point, with revocations, removals and policy")
+		return
+	}
+
+	fmt.Fprintln(w, ", its last restore point, with revocations, removals and policy")
+	if !hasOldData {
 		fmt.Fprintln(w,
 			"if the cluster kept running without its bucket, make its later revocations, removals and policy changes again")
 	}

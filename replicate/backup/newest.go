@@ -82,7 +82,7 @@ func (r RestoreReport) printNewer(w io.Writer) {
 	}
 
 	fmt.Fprintf(w, "! this backup is not the newest source: %s, as of %s, also has %s\n"+
-		"  to lose nothing, run modmirror restore %[1]s into an empty directory instead\n"+
+		"  to lose nothing, run modmirror restore %[1]s --replace instead\n"+
 		"  a node with --bucket %[1]s adopts the revocations, removals and policy, "+
 		"and writes no backup while it lacks versions or tokens\n", address, formatMoment(d.Moment), d.Summary())
 	printSome(w, "! revoked after this backup", d.Revoked)

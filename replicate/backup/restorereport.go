@@ -112,7 +112,7 @@ func PrintLiveBucket(w io.Writer, address string) {
 func (r RestoreReport) printChecked(w io.Writer) {
 	m := r.Manifest
 	if r.Continuous != nil {
-		r.Continuous.printMoment(w, m.Point)
+		r.Continuous.printMoment(w, m.Point, r.Repeated != nil && r.Repeated.isComplete)
 		defer r.Continuous.printGaps(w, m.Blobs)
 	} else {
 		fmt.Fprintf(w, "backup of cluster %s at entry %d, made %s\n",

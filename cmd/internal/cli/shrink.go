@@ -57,7 +57,8 @@ func (c *shrinker) command() *cobra.Command {
 		Long: `Permanently remove the members named STATEFULSET-N where N is REPLICAS or higher. Run it on a pod
 that stays. It transfers the leadership if necessary, retries for 3 minutes, and is safe to repeat.
 
-The cluster loses the download history of these members. To keep it, see modmirror cluster remove --help.`,
+The leader takes over the download history of each member that responds. For the others, see
+modmirror cluster remove --help.`,
 		Example: "  modmirror cluster shrink modmirror 3 --yes",
 		Args:    cobra.ExactArgs(2),
 	}
@@ -70,8 +71,8 @@ The cluster loses the download history of these members. To keep it, see modmirr
 			return config.Errorf("replicas %q: want the number of pods that stay, at least 1", args[1])
 		}
 		if !yes {
-			return config.Errorf("this permanently removes the members %s-%d and higher, with their download history; "+
-				"add --yes to confirm", args[0], replicas)
+			return config.Errorf("this permanently removes the members %s-%d and higher; add --yes to confirm",
+				args[0], replicas)
 		}
 
 		if err := c.shrink(cmd.Context(), statefulSet{name: args[0], replicas: replicas}, out); err != nil {

@@ -41,7 +41,7 @@ func TestShrink(t *testing.T) {
 		{"on a leaving pod", "m-1 m-0* m-2", "m 1 --yes", "", "remove itself"},
 		{"wrong name", "m-0* m-1", "n 1 --yes", "", "no member is named"},
 		{"zero", "m-0* m-1", "m 0 --yes", "", "at least 1"},
-		{"unconfirmed", "m-0* m-1", "m 1", "", "download history; add --yes"},
+		{"unconfirmed", "m-0* m-1", "m 1", "", "m-1 and higher; add --yes"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
