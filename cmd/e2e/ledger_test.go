@@ -207,7 +207,7 @@ func TestRestoreGivesNoAllClear(t *testing.T) {
 
 func TestRemovedNodeHandsOverItsLedger(t *testing.T) {
 	t.Parallel()
-	s := harness.NewCluster(t, 3)
+	s := harness.PolicySite{Cluster: harness.NewCluster(t, 3)}
 	lib := s.Add("example.com/lib@v1.0.0\n")
 	s.StartNodes()
 	s.WaitVoters(3)
@@ -217,6 +217,13 @@ func TestRemovedNodeHandsOverItsLedger(t *testing.T) {
 	s.WaitInSync()
 
 	s.WantContains(s.MustRun(s.ArgsFor(leader, "cluster", "remove", leaving.Name, "--yes")...), "taken over")
-	s.MustRun(s.ArgsFor(leader, "import", filepath.Join(leaving.Dir, "ledger"))...) // it must change nothing
-	s.WantContains(s.MustRun(s.ArgsFor(leader, "who", lib.Path, "--json")...), "127.0.0.1", `"count": 1`)
+	s.MustStop(leaving.Process)
+	wantOneDownload := func() {
+		t.Helper()
+		s.WantContains(s.MustRun(s.ArgsFor(leader, "who", lib.Path, "--json")...), "127.0.0.1", `"count": 1`)
+	}
+	wantOneDownload()
+
+	s.MustRun(s.ArgsFor(leader, "import", filepath.Join(leaving.Dir, "ledger"))...)
+	wantOneDownload()
 }

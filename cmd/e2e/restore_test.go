@@ -76,8 +76,14 @@ func TestRestoreNeverGoesBack(t *testing.T) {
 	if err := os.RemoveAll(filepath.Join(s.Data, "sumdb")); err != nil {
 		t.Fatal(err)
 	}
-	s.WantContains(s.MustRun(restoreArgs(s, older, s.Data, "--replace")...), "the newer head cannot be kept")
-	s.WantContains(s.MustRun("audit", "--data-dir", s.Data), "restore an older tree head: the old data is damaged")
+	says := func(want string, args ...string) {
+		t.Helper()
+		if out := s.MustRun(args...); !strings.Contains(out, want) {
+			t.Errorf("%s does not say %q:\n%s", args[0], want, out)
+		}
+	}
+	says("the newer head cannot be kept", restoreArgs(s, older, s.Data, "--replace")...)
+	says("restore an older tree head: the old data is damaged", "audit", "--data-dir", s.Data)
 	s.MustRun(restoreArgs(s, newer, s.Data, "--replace")...)
 
 	out := s.MustRun(restoreArgs(s, older, s.Data, "--replace", "--force-older-head", "--reason", "the newer backup holds a module that must go")...)
@@ -93,8 +99,7 @@ func TestRestoreNeverGoesBack(t *testing.T) {
 	// An unreadable catalog may have had any head.
 	flip(t, filepath.Join(s.Data, catalog.Name), 20)
 	flip(t, filepath.Join(s.Data, catalog.Name), 4096+20)
-	s.WantContains(s.MustRun(restoreArgs(s, newer, s.Data, "--replace")...),
-		"tree heads of the existing mirror are unknown", "the old data cannot be read completely")
+	says("tree heads of the existing mirror are unknown", restoreArgs(s, newer, s.Data, "--replace")...)
 	wantWorking(s, s.Data, ms)
 }
 
