@@ -149,6 +149,7 @@ func TestDraftOutlastsItsSession(t *testing.T) {
 		browser.want(403, "POST /admin/policy/test", form, "Your session has ended", draft, `name="replaces" value="0"`)
 		pasted.signedIn().want(200, "POST /admin/policy/test", form, "Apply on all nodes")
 
+		browser.want(303, "POST /admin/tokens/revoke", "token=boss|confirmed=1", "/signin")
 		visitor{t: z.t, node: z.nodes[1]}.want(401, "POST /admin/policy/apply", form)
 
 		fromElsewhere := browser.with("Accept", "text/html", "Sec-Fetch-Site", "cross-site")

@@ -33,16 +33,18 @@ func (g pageGuard) handler(route Route) http.Handler {
 	isAdminForm := isForm && route.right == adminToken
 
 	o := route.handler.options
-	o.NoLogin = route.right == anyone || isAdminForm // g.check demands the login, and the form is kept
+	o.NoLogin = route.right == anyone || isAdminForm // g.check demands the login, so that a draft can be kept
 	o.OwnLogin = route.right >= loggedIn
 	o.Form = isForm
 
 	resend := account.OfferResend(g.site, console.MaxForm)
 	h := g.mirror.Wrap(o, func(w http.ResponseWriter, r *http.Request) error {
+		hasDraft := isAdminForm && strings.HasPrefix(r.URL.Path, "/admin/policy/")
+
 		switch err := g.check(r, route.right, isForm); {
 		case err == nil:
 			route.handler.page.ServeHTTP(w, r)
-		case isAdminForm && errors.Is(err, artifact.ErrLogin) && account.CanSignIn(r):
+		case hasDraft && errors.Is(err, artifact.ErrLogin) && account.CanSignIn(r):
 			resend.ServeHTTP(w, r)
 		default:
 			g.site.SendError(w, r, err)
