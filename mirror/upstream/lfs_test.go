@@ -189,6 +189,30 @@ func (r *lfsRig) wantFilesOfTheGoCommand() {
 	r.wantFiles(p, lfsModule+"/sub", map[string]string{"b.bin": content, "LICENSE": pointer})
 }
 
+// The public checksum database has hashed the pointers.
+func TestPublicModuleKeepsItsLFSPointers(t *testing.T) {
+	r := newLFSRig(t)
+	pointer := r.LFS.Add("weights")
+	r.Create("oss/model", gittest.Commit{Files: map[string]string{".gitattributes": lfsAttribute, "a.bin": pointer},
+		Tags: []string{"v1.0.0"}})
+	r.Mux.HandleFunc("go.example.test/model", func(w http.ResponseWriter, _ *http.Request) {
+		host := strings.Replace(r.Addr, "127.0.0.1", "git.example.test", 1)
+		fmt.Fprintf(w, `<meta name="go-import" content="go.example.test/model git https://%s/oss/model">`, host)
+	})
+
+	l, err := Parse("direct", Config{Direct: true, Transport: r.Transport(), Git: git.Config{Dir: t.TempDir(), Env: r.Env()}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	pinned := &pinnedNetwork{publicNetwork{l.network, noProxy, fixedLookup("127.0.0.1")}}
+	if l.direct.git, err = l.clones.Public(pinned); err != nil {
+		t.Fatal(err)
+	}
+
+	r.wantFiles(&Private{List: l}, "go.example.test/model", map[string]string{"a.bin": pointer})
+}
+
 func TestRecordedVersionKeepsItsLFSForm(t *testing.T) {
 	const content = "weights"
 	pointer := gittest.Pointer(content)

@@ -116,8 +116,9 @@ func authenticateLFS(w io.Writer, args string) error {
 		return fmt.Errorf("invalid LFS operation in %q", args)
 	}
 
+	token := base64.StdEncoding.EncodeToString([]byte("ssh:" + Password))
 	return json.NewEncoder(w).Encode(map[string]any{
 		"href":   "https://git.example.test" + strings.TrimSuffix(repo, ".git") + ".git/info/lfs",
-		"header": map[string]string{"Authorization": "Basic " + base64.StdEncoding.EncodeToString([]byte("ssh:"+Password))},
+		"header": map[string]string{"Authorization": "Basic " + token},
 	})
 }

@@ -6,7 +6,7 @@
 //	size 12345
 //
 // A client posts a list of objects to the repository's LFS server, gets a link for each, and
-// downloads those. The specification is docs/spec.md and docs/api in github.com/git-lfs/git-lfs.
+// downloads those. The specifications of both are in github.com/git-lfs/git-lfs, below docs.
 //
 // The git-lfs program is not used, because it lets a repository's .lfsconfig choose the server.
 //
