@@ -22,7 +22,8 @@ type Outline struct {
 	// Constraint says when the file is built, such as "linux && !purego". It is empty for always.
 	Constraint string
 	Ignored    bool // the file needs the tag "ignore", as generators do
-	// SyntaxError is the first error, which may be the syntax of a newer Go. Syntax is then incomplete.
+	// SyntaxError is the first error, which may be the syntax of a newer Go. Syntax is then
+	// incomplete.
 	SyntaxError string
 
 	source string

@@ -58,8 +58,8 @@ func (p *parsedPackage) addProblem(format string, args ...any) {
 }
 
 // LockIfLarge ensures that only one large package is parsed at a time. If the package in dir is
-// large, together with its other versions, it blocks until no other is being parsed. The caller must
-// call release afterward.
+// large, together with its other versions, it blocks until no other is being parsed. The caller
+// must call release afterward.
 func (m *Module) LockIfLarge(dir string, otherVersions ...*Module) (release func()) {
 	var size int64
 	for _, version := range append(otherVersions, m) {

@@ -68,8 +68,8 @@ func platformsOf(name string, header []byte) (set platformSet) {
 	return set
 }
 
-// platformInName returns the system and the architecture that a file's name restricts it to, such as
-// "linux" and "arm64" for zerrors_linux_arm64.go.
+// platformInName returns the system and the architecture that a file's name restricts it to, such
+// as "linux" and "arm64" for zerrors_linux_arm64.go.
 func platformInName(name string) (terms []string) {
 	nowhere := build.Context{
 		OpenFile: func(string) (io.ReadCloser, error) { return io.NopCloser(strings.NewReader("package p")), nil },

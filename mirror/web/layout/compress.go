@@ -14,8 +14,9 @@ const (
 	minCompressed = 1 << 10 // bytes; a smaller response fits into one packet anyway
 	gzipLevel     = 4
 
-	// maxCompressors bounds the memory for compression. A compressor takes about 1 MB until the client
-	// has read the page. Further responses are sent uncompressed, so a slow client delays no other.
+	// maxCompressors bounds the memory for compression. A compressor takes about 1 MB until the
+	// client has read the page. Further responses are sent uncompressed, so a slow client delays no
+	// other.
 	maxCompressors = 16
 )
 
@@ -28,8 +29,8 @@ var gzipWriters = sync.Pool{New: func() any {
 	return z
 }}
 
-// CompressingHandler is like [Site.Handler], but compresses pages, style sheets, scripts and JSON for
-// clients that accept gzip.
+// CompressingHandler is like [Site.Handler], but compresses pages, style sheets, scripts and JSON
+// for clients that accept gzip.
 //
 // It must not serve a page that shows a secret. An attacker who can add text to such a page could
 // learn the secret from the compressed lengths (the BREACH attack).

@@ -70,7 +70,8 @@ func TestWhichResponsesAreCompressed(t *testing.T) {
 	} {
 		body, compressed := fetchEncoded(t, c.handler, c.accepts)
 		if compressed != c.want || body != longText {
-			t.Errorf("%s: compressed = %v with %d bytes, want %v with %d", name, compressed, len(body), c.want, len(longText))
+			t.Errorf("%s: compressed = %v with %d bytes, want %v with %d",
+				name, compressed, len(body), c.want, len(longText))
 		}
 	}
 }
@@ -83,7 +84,9 @@ func TestSlowClientsHoldABoundedNumberOfCompressors(t *testing.T) {
 			return sendAs(htmlType)(w, r)
 		})
 		for range maxCompressors {
-			go fetchEncoded(t, slow, "gzip")
+			r := httptest.NewRequest("GET", "/", nil)
+			r.Header.Set("Accept-Encoding", "gzip")
+			go slow.ServeHTTP(httptest.NewRecorder(), r)
 		}
 		synctest.Wait()
 

@@ -36,7 +36,8 @@ func TestCountsLostInACrashAreMarked(t *testing.T) {
 			for _, period := range Periods {
 				f := node.Figures(t.Context(), period, AllModules)
 				if last := f.Steps[len(f.Steps)-1]; !f.Crashed || !last.Partial {
-					t.Errorf("%s, %s: crashed = %v, partial = %v, want both", name, period.Name, f.Crashed, last.Partial)
+					t.Errorf("%s, %s: crashed = %v, partial = %v, want both",
+						name, period.Name, f.Crashed, last.Partial)
 				}
 			}
 		}

@@ -11,8 +11,8 @@
 // Promises:
 //
 //   - The history has a fixed number of points, and its file stays below 1 MB.
-//   - A crash loses five minutes of history, which are then marked. A damaged or newer file counts
-//     as absent.
+//   - A crash loses five minutes of history, which are then marked. A damaged or newer file
+//     counts as absent.
 //   - A viewer waits 40 ms at most, and never for a peer that is known to be unreachable.
 //   - Missing data is marked as missing. It never counts as zero.
 //   - A scan of the catalog or the ledger runs only after a change. A large one is followed by a long pause.

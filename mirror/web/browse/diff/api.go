@@ -15,12 +15,13 @@ import (
 )
 
 // A package's API is its exported declarations, and all hidden declarations that they depend on. A
-// declaration is hidden if it is unexported, or if its package is internal. For example, the methods
-// of impl.Client belong to the API of a package that declares "type Client = impl.Client".
+// declaration is hidden if it is unexported, or if its package is internal. For example, the
+// methods of impl.Client belong to the API of a package that declares "type Client = impl.Client".
 //
-// The comparison reads only syntax. Package go/types would need all required modules, and has no limit
-// on time or memory: forty constants that each double a string would exhaust the node's memory. Where
-// the syntax leaves a doubt, the report lists a change, or says that it is incomplete.
+// The comparison reads only syntax. Package go/types would need all required modules, and has no
+// limit on time or memory: forty constants that each double a string would exhaust the node's
+// memory. Where the syntax leaves a doubt, the report lists a change, or says that it is
+// incomplete.
 
 const (
 	maxSymbols        = 3000 // maximum number of symbols listed in a report
@@ -68,8 +69,8 @@ type apiComparison struct {
 	problems     map[string]bool
 }
 
-// pkgComparison holds the changes of one package. It keeps only the old version: a client can notice
-// a hidden change only through declarations that it already used.
+// pkgComparison holds the changes of one package. It keeps only the old version: a client can
+// notice a hidden change only through declarations that it already used.
 type pkgComparison struct {
 	*pkgDecls
 	changes   map[node][]change
@@ -124,8 +125,8 @@ func (c *apiComparison) addProblem(format string, args ...any) {
 	}
 }
 
-// affectedPublicDirs returns the public packages whose API may have changed, the changed ones first.
-// It fills c.internal with the internal packages through which a change may reach them.
+// affectedPublicDirs returns the public packages whose API may have changed, the changed ones
+// first. It fills c.internal with the internal packages through which a change may reach them.
 func (c *apiComparison) affectedPublicDirs(ctx context.Context, changedDirs map[string]bool) (public []string) {
 	var sources []string // the import paths whose importers are affected
 	for _, dir := range slices.Sorted(maps.Keys(changedDirs)) {

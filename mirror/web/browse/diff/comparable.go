@@ -21,8 +21,8 @@ type held struct {
 // incomparable stands for any slice, map or function type.
 var incomparable = ref{node: node{"func", comparability}}
 
-// comparableTypes are the usual fields from the standard library. Other types of other packages count
-// as unknown.
+// comparableTypes are the usual fields from the standard library. Other types of other packages
+// count as unknown.
 var comparableTypes = strings.Fields(`context.Context io.Reader io.Writer sync.Mutex sync.Once sync.RWMutex
 	sync.WaitGroup sync/atomic.Bool sync/atomic.Int32 sync/atomic.Int64 sync/atomic.Uint32 sync/atomic.Uint64
 	sync/atomic.Value time.Duration time.Time`)
@@ -122,8 +122,9 @@ func (p *pkgDecls) verdictOnVariant(d *decl, depth int) verdict {
 	return result
 }
 
-// compareComparability returns a change if a type was perhaps comparable, and now holds another type
-// that perhaps is not. A change inside a type that it already held is a change of that type's node.
+// compareComparability returns a change if a type was perhaps comparable, and now holds another
+// type that perhaps is not. A change inside a type that it already held is a change of that type's
+// node.
 func compareComparability(from, to *pkgDecls, n node) []change {
 	if len(from.nodes[n]) == 0 || from.verdictOn(ref{from.path, n}, 0) == neverComparable {
 		return nil

@@ -116,7 +116,8 @@ func (c *compiler) Import(importPath string) (*types.Package, error) {
 func failingLines(t *testing.T, files texts) map[string]bool {
 	failed := map[string]bool{}
 	for goos, goarch := range map[string]string{"linux": "arm64", "windows": "amd64"} {
-		c := &compiler{t: t, files: files, fset: token.NewFileSet(), packages: map[string]*types.Package{}, failed: failed}
+		c := &compiler{t: t, files: files, fset: token.NewFileSet(), failed: failed}
+		c.packages = map[string]*types.Package{}
 		c.platform = build.Context{GOOS: goos, GOARCH: goarch, JoinPath: path.Join}
 		c.platform.OpenFile = func(name string) (io.ReadCloser, error) {
 			return io.NopCloser(strings.NewReader(files[name])), nil

@@ -59,7 +59,8 @@ func compareNode(from, to *pkgDecls, n node) []change {
 		})
 	}
 
-	// If an unexported name comes or goes, its users change too, unless it shadows a predeclared one.
+	// If an unexported name comes or goes, its users change too, unless it shadows a predeclared
+	// one.
 	isInBoth := from.declares(n.name) && to.declares(n.name)
 	if !isInBoth && !token.IsExported(n.name) && !doc.IsPredeclared(n.name) {
 		return nil
@@ -115,8 +116,8 @@ func variantsMissingIn(have, wanted []*decl) map[string]*decl {
 }
 
 // explainRemovedMembers corrects the changes of a type whose members have moved to another type. A
-// promoted member still counts as changed, because it can have another receiver, and a literal may be
-// unable to set it.
+// promoted member still counts as changed, because it can have another receiver, and a literal may
+// be unable to set it.
 func explainRemovedMembers(changes []change, to *pkgDecls, typeName string) []change {
 	isRemoved := func(c change) bool { return c.to == nil && c.from.member != "" }
 	if !slices.ContainsFunc(changes, isRemoved) {

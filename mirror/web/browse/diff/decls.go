@@ -105,8 +105,8 @@ type declReader struct {
 	maxSize int
 }
 
-// readDecls returns the declarations of a file in the package importPath. There are none if the file
-// belongs to a command or is never built. It omits them if they exceed maxSize.
+// readDecls returns the declarations of a file in the package importPath. There are none if the
+// file belongs to a command or is never built. It omits them if they exceed maxSize.
 func readDecls(m *browse.Module, f browse.File, importPath string, maxSize int) fileDecls {
 	o, err := m.Outline(f)
 	if err != nil {

@@ -26,8 +26,8 @@ const (
 	declaration aspect = iota
 	// comparability is whether a type supports ==.
 	comparability
-	// unexportedMembers are all fields and methods of the package that have one unexported name. They
-	// matter if an interface demands such a method, or if the value of a variable selects one.
+	// unexportedMembers are all fields and methods of the package that have one unexported name.
+	// They matter if an interface demands such a method, or if the value of a variable selects one.
 	unexportedMembers
 )
 

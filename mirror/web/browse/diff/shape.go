@@ -35,8 +35,8 @@ type ref struct {
 type shaper struct {
 	pkg     string
 	imports map[string][]string // the import paths that a name, or ".", may stand for
-	// unnamed has the imports outside the standard library that have no name. Their packages can have
-	// any name.
+	// unnamed has the imports outside the standard library that have no name. Their packages can
+	// have any name.
 	unnamed  []string
 	params   map[string]int // the positions of the type parameters in scope
 	refsLeft int
@@ -274,8 +274,8 @@ func (s *shaper) writeSelector(x *ast.SelectorExpr) {
 	}
 }
 
-// writeLiteral writes a composite literal. An outline has only the elements of a [...]T, where their
-// number and their keys give the length.
+// writeLiteral writes a composite literal. An outline has only the elements of a [...]T, where
+// their number and their keys give the length.
 func (s *shaper) writeLiteral(x *ast.CompositeLit) {
 	s.word("literal")
 	if x.Type != nil {

@@ -81,8 +81,8 @@ func (t *tracer) follow(name string) {
 	}
 }
 
-// enter returns the internal package with this path, or nil if the trace ends there. A public package
-// of the module has its own entry in the report.
+// enter returns the internal package with this path, or nil if the trace ends there. A public
+// package of the module has its own entry in the report.
 func (t *tracer) enter(importPath string) *pkgComparison {
 	if _, isOwn := t.dirs[importPath]; !isOwn {
 		q := t.upgraded.moduleOf(importPath)
