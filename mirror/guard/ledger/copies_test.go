@@ -67,9 +67,16 @@ func TestCopiedRowsCountOnce(t *testing.T) {
 	}
 	const all = 1 + many + 5
 
-	copyLedger(t, c, a)
-	copyLedger(t, c, a)
+	copyLedger(t, c, b)
 	wantDownloads(t, all, a, b, c) // as after a removal that failed
+
+	c.Close()
+	<-c.done
+	oldDisk := OpenReadOnly(c.config.Dir)
+	defer oldDisk.Close()
+	copyLedger(t, oldDisk, a)
+	copyLedger(t, oldDisk, a)
+	wantDownloads(t, all, a)
 
 	a = restart(t, a, "A")
 	wantDownloads(t, all, a, b)
