@@ -2,7 +2,6 @@ package browse
 
 import (
 	"bytes"
-	"cmp"
 	"go/ast"
 	"go/doc"
 	"go/scanner"
@@ -25,23 +24,10 @@ const (
 	maxImportPath  = 500     // longer import paths are truncated
 )
 
-// API is the exported interface of a package on its default platform.
-type API struct {
-	Package
-	Symbols  []Symbol // sorted by name; empty for package main
-	Problems []string // messages for the user about anything that was omitted
-}
-
-// Symbol is an exported name.
-type Symbol struct {
-	Name string // such as "Client.Do"; doubles as the anchor in the documentation
-	Kind string // const, var, func, type, method or field
-	Decl string // the declaration on one line, without comments or members (which are separate symbols)
-}
-
-// API returns the exported names of the package in dir. It parses the package on each call. The
-// error matches [fs.ErrNotExist] if dir has no package.
-func (m *Module) API(dir string) (api *API, err error) {
+// ExportedNames returns up to maxSymbols sorted names, such as "Client.Do", that the package in dir
+// exports on its default platform. It parses the package on each call. The error matches
+// [fs.ErrNotExist] if dir has no package.
+func (m *Module) ExportedNames(dir string) (names []string, err error) {
 	defer recoverAs(&err)
 	defer m.LockIfLarge(dir)()
 
@@ -49,96 +35,62 @@ func (m *Module) API(dir string) (api *API, err error) {
 	if err != nil {
 		return nil, err
 	}
+	if p.Name == "main" {
+		return nil, nil
+	}
 
 	d, err := p.exportedDocs(nil)
 	if err != nil {
 		return nil, err
 	}
 
-	api = &API{Package: p.Package, Problems: p.problems}
-	api.Synopsis = synopsis(d.Doc)
-	if p.Name == "main" {
-		return api, nil
-	}
-
-	api.addValuesAndFuncs(slices.Concat(d.Consts, d.Vars), d.Funcs)
+	var list nameList
+	list.addValuesAndFuncs(slices.Concat(d.Consts, d.Vars), d.Funcs)
 	for _, t := range d.Types {
-		api.addType(t.Decl.Specs[0].(*ast.TypeSpec))
-		api.addValuesAndFuncs(slices.Concat(t.Consts, t.Vars), t.Funcs)
-		for _, f := range t.Methods {
-			api.add(t.Name+"."+f.Name, "method", oneLine(f.Decl))
-		}
+		list.addType(t)
+		list.addValuesAndFuncs(slices.Concat(t.Consts, t.Vars), t.Funcs)
 	}
 
-	slices.SortStableFunc(api.Symbols, func(a, b Symbol) int { return cmp.Compare(a.Name, b.Name) })
-	return api, nil
+	slices.Sort(list)
+	return list, nil
 }
 
-// add adds a symbol, unless it is unexported or the API already has maxSymbols.
-func (a *API) add(name, kind, decl string) {
-	if !token.IsExported(name[strings.IndexByte(name, '.')+1:]) || len(a.Symbols) == maxSymbols {
-		return
-	}
+type nameList []string
 
-	a.Symbols = append(a.Symbols, Symbol{Name: name, Kind: kind, Decl: decl})
-	if len(a.Symbols) == maxSymbols {
-		a.Problems = append(a.Problems, "The package has too many exported names. Some are left out.")
+// add adds a name after its prefix, unless it is unexported or the list is full.
+func (l *nameList) add(prefix, name string) {
+	if token.IsExported(name) && len(*l) < maxSymbols {
+		*l = append(*l, prefix+name)
 	}
 }
 
-// addValuesAndFuncs adds constants, variables and functions.
-func (a *API) addValuesAndFuncs(values []*doc.Value, funcs []*doc.Func) {
+func (l *nameList) addValuesAndFuncs(values []*doc.Value, funcs []*doc.Func) {
 	for _, v := range values {
-		kind := v.Decl.Tok.String()
-		typ := ""
-		for _, spec := range v.Decl.Specs {
-			spec := spec.(*ast.ValueSpec)
-			if spec.Type != nil {
-				typ = " " + oneLine(spec.Type)
-			} else if len(spec.Values) > 0 { // a constant with neither type nor value inherits the previous type
-				typ = ""
-			}
-
-			for i, name := range spec.Names {
-				decl := kind + " " + name.Name + typ
-				if i < len(spec.Values) && (kind == "const" || typ == "") {
-					decl += " = " + oneLine(spec.Values[i])
-				}
-				a.add(name.Name, kind, decl)
-			}
+		for _, name := range v.Names {
+			l.add("", name)
 		}
 	}
-
 	for _, f := range funcs {
-		a.add(f.Name, "func", oneLine(f.Decl))
+		l.add("", f.Name)
 	}
 }
 
-// addType adds a type, and each of its struct fields or interface methods as a separate symbol.
-func (a *API) addType(spec *ast.TypeSpec) {
-	head := *spec // the declaration without its fields and methods
-	memberKind := "field"
-	switch t := spec.Type.(type) {
-	case *ast.StructType:
-		head.Type = ast.NewIdent("struct")
-	case *ast.InterfaceType:
-		memberKind = "method"
-		embedded := slices.DeleteFunc(slices.Clone(t.Methods.List), func(f *ast.Field) bool { return f.Names != nil })
-		head.Type = ast.NewIdent("interface")
-		if len(embedded) > 0 {
-			head.Type = &ast.InterfaceType{Methods: &ast.FieldList{List: embedded}}
-		}
+// addType adds a type, and its fields and methods.
+func (l *nameList) addType(t *doc.Type) {
+	l.add("", t.Name)
+	prefix := t.Name + "."
+	for _, f := range t.Methods {
+		l.add(prefix, f.Name)
 	}
 
-	a.add(spec.Name.Name, "type", "type "+oneLine(&head))
-
+	spec := t.Decl.Specs[0].(*ast.TypeSpec)
+	_, isStruct := spec.Type.(*ast.StructType)
 	for _, f := range members(spec) {
-		typ := oneLine(f.Type)
 		for _, name := range f.Names {
-			a.add(spec.Name.Name+"."+name.Name, memberKind, spec.Name.Name+"."+name.Name+" "+typ)
+			l.add(prefix, name.Name)
 		}
-		if name := embeddedName(f); name != nil && memberKind == "field" {
-			a.add(spec.Name.Name+"."+name.Name, memberKind, spec.Name.Name+" embeds "+typ)
+		if name := embeddedName(f); name != nil && isStruct {
+			l.add(prefix, name.Name)
 		}
 	}
 }

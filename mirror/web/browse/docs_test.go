@@ -232,7 +232,7 @@ func FuzzRender(f *testing.F) {
 			t.Fatal(err)
 		}
 		checkSafe(t, complete(d.Body, testLinks)+string(d.Outline))
-		if _, err := m.API(""); err != nil {
+		if _, err := m.ExportedNames(""); err != nil {
 			t.Fatal(err)
 		}
 		s, err := m.Source(m.Files("")[0], 1)

@@ -98,19 +98,12 @@ func (t *T[E]) Do(
 ) struct{ X int } { return struct{ X int }{} }
 type I interface { io.Closer; M() error }
 `})
-	api, err := m.API("")
+	got, err := m.ExportedNames("")
 	if err != nil {
 		t.Fatal(err)
 	}
-	var got []string
-	for _, s := range api.Symbols {
-		got = append(got, s.Name+": "+s.Decl)
-	}
-	want := []string{"A: const A Kind = iota", "B: const B Kind", "I: type I interface { io.Closer }", "I.M: I.M func() error",
-		"Kind: type Kind int", "T: type T[E any] struct", "T.Do: func (t *T[E]) Do(n int) struct{ X int }", "T.F: T.F E",
-		"T.Reader: T embeds io.Reader", "Table: var Table = []int{…}"}
-	if !slices.Equal(got, want) || api.Problems != nil {
-		t.Errorf("got\n%s\n%q, want\n%s", strings.Join(got, "\n"), api.Problems, strings.Join(want, "\n"))
+	if want := strings.Fields("A B I I.M Kind T T.Do T.F T.Reader Table"); !slices.Equal(got, want) {
+		t.Errorf("ExportedNames = %q, want %q", got, want)
 	}
 	if got, ok, err := m.Imports(""); !slices.Equal(got, []string{"C", "io", "os/exec"}) || !ok || err != nil {
 		t.Errorf("Imports = %q, %v, %v", got, ok, err)

@@ -18,9 +18,9 @@ type symbols struct {
 
 func symbolsOf(m *browse.Module, p browse.Package) symbols {
 	var list strings.Builder
-	if api, err := m.API(p.Dir); err == nil { // on error, the package is still searchable by path and synopsis
-		for _, s := range api.Symbols {
-			list.WriteString("\n" + s.Name)
+	if names, err := m.ExportedNames(p.Dir); err == nil { // on error, its path and synopsis are still searchable
+		for _, name := range names {
+			list.WriteString("\n" + name)
 		}
 	}
 
