@@ -77,7 +77,7 @@ func TestCutOffEdgeInstalls(t *testing.T) {
 	t.Parallel()
 	const tool = "example.com/tool"
 	o := newBranchOffice(t, harness.CompanyHost)
-	for i, retract := range []string{"", "", "retract v1.1.0\n"} {
+	for i, retract := range []string{"", "", "retract [v1.1.0, v1.2.0]\n"} {
 		m := o.Add(fmt.Sprintf("%s\n-- go.mod --\nmodule %s\n%s-- cmd/gen/m.go --\npackage main\nfunc main() {}\n", tagOf(tool, i), tool, retract))
 		o.WantStatus(o.centre, modAt(m), http.StatusOK)
 		if retract == "" {

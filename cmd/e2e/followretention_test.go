@@ -31,18 +31,18 @@ func TestFollowerWithDrops(t *testing.T) {
 	s.MustRun("remove", kept.String(), "--reason", "licence", "--data-dir", s.Data)
 	p := c.start("--max-size", "1B", "--keep-recent", "1s")
 	c.waitFollowStatus(p, "drop", func(feed.Status) bool { // a request for the zip would keep it
-		return !strings.Contains(s.WantStatus(p, "/index", 200), dropped.Version)
+		return !strings.Contains(s.WantStatus(p, "/cached-only/"+kept.Path+"/@v/list", 200), dropped.Version)
 	})
 	s.MustStop(p)
 
 	// The feed names the version again, with its zip.
-	s.WantStatus(source, harness.ArtifactPath(dropped, artifact.Mod), 200)
+	s.WantStatus(source, harness.ArtifactPath(dropped, artifact.Info), 200)
 	if out, err := c.runOnce("--max-size", "1B"); err != nil {
 		t.Fatalf("follow --once: %v\n%s", err, out)
 	}
 	p = c.start("--max-size", "1B")
 	s.WantStatus(p, storedPath(kept, artifact.Zip), 200)
-	s.WantStatus(p, storedPath(dropped, artifact.Mod), 200)
+	s.WantStatus(p, storedPath(dropped, artifact.Info), 200)
 	s.WantStatus(p, storedPath(dropped, artifact.Zip), 404)
 	s.WantStatus(p, harness.ArtifactPath(dropped, artifact.Zip), 200)
 }

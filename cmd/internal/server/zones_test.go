@@ -92,7 +92,9 @@ func TestOneFetchACluster(t *testing.T) {
 		}
 		wg.Wait()
 		for _, path := range paths {
-			if n := z.source.up.Count(path); n != 1 {
+			n := z.source.up.Count(path)
+			cameWithZip := n == 0 && strings.HasSuffix(path, ".mod")
+			if n != 1 && !cameWithZip {
 				t.Errorf("the upstream is asked %d times for %s", n, path)
 			}
 		}
