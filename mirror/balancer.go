@@ -11,7 +11,8 @@ import (
 const firstSentHeader = "X-First-Sent"
 
 // A time at the load balancer counts only within these limits. A shorter one may come from the
-// header's rounding. A longer one comes from a wrong clock, because the example balancers give up sooner.
+// header's rounding. A longer one comes from a wrong clock, because the example balancers give up
+// sooner.
 const (
 	minAtBalancer = 2 * time.Second
 	maxAtBalancer = 7 * time.Minute

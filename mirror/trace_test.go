@@ -178,7 +178,8 @@ func TestRefusalIsKeptWithAReasonThatNamesNoModule(t *testing.T) {
 		g.want("/example.com/plans/merger/@v/v1.0.0.mod", 401, "")
 
 		kept := g.keptRequests(t)
-		isExplained := len(kept) == 2 && strings.Contains(kept[0].Err, "permission") && strings.Contains(kept[1].Err, "no token")
+		isExplained := len(kept) == 2 &&
+			strings.Contains(kept[0].Err, "permission") && strings.Contains(kept[1].Err, "no token")
 		if !isExplained || strings.Contains(fmt.Sprint(kept), "merger") {
 			t.Errorf("the list has %+v, want both reasons and no module", kept)
 		}
@@ -224,7 +225,8 @@ func TestDownloadThatOutlastsTheLookupGetsAllTheTime(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			g := newRig(t, slowUpstream(download), func(c *setup) { c.Checksums = slowChecksums{c.Checksums} })
-			if got := g.want(helloPath+"v1.0.0.info", 200, "").header.Get("Server-Timing"); !strings.HasPrefix(got, want) {
+			got := g.want(helloPath+"v1.0.0.info", 200, "").header.Get("Server-Timing")
+			if !strings.HasPrefix(got, want) {
 				t.Errorf("a download of %v beside a lookup of 1s: got %q, want %q", download, got, want)
 			}
 		})

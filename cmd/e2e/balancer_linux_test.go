@@ -268,7 +268,8 @@ func testRequestID(t *testing.T, program string) {
 			t.Fatalf("%s: the nodes got the ids %q, want the same one in %d tries or more", tt.path, got, tt.minTries)
 		}
 
-		if sent, _ := strconv.ParseFloat(times[0], 64); len(times) != 1 || int64(sent) < began || int64(sent) > time.Now().Unix() {
+		sent, _ := strconv.ParseFloat(times[0], 64)
+		if len(times) != 1 || int64(sent) < began || int64(sent) > time.Now().Unix() {
 			t.Errorf("%s: the nodes got X-First-Sent %q, want the time of the first try in all", tt.path, times)
 		}
 

@@ -104,7 +104,8 @@ func printRequests(w io.Writer, q api.RequestQuery, list api.RequestList) error 
 	table := [][]string{{"time", "id", "node", "client", "status", "took", "path", "waited", "error"}}
 	for _, r := range list.Requests {
 		table = append(table, []string{r.Time.Local().Format(layout), r.ID, r.Node, r.Sender(), r.Outcome(),
-			fmt.Sprintf("%.1fs", r.Seconds), r.Path, joinSteps(r.Waited()), printable.Truncate(printable.Line(r.Error), maxError)})
+			fmt.Sprintf("%.1fs", r.Seconds), r.Path, joinSteps(r.Waited()),
+			printable.Truncate(printable.Line(r.Error), maxError)})
 	}
 	for i, row := range table {
 		if q.ID != "" {

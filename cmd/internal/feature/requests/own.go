@@ -31,7 +31,9 @@ func keepOwn(results []nodeResult, caller *auth.Reader, mayRead func(modulePath 
 		r := &results[i]
 
 		// The nodes ignore case, and also match addresses.
-		r.Entries = slices.DeleteFunc(r.Entries, func(e requests.Entry) bool { return e.Client != caller.Name || e.For != "" })
+		r.Entries = slices.DeleteFunc(r.Entries, func(e requests.Entry) bool {
+			return e.Client != caller.Name || e.For != ""
+		})
 		for j, e := range r.Entries {
 			r.Entries[j] = asClientSaw(e, mayRead)
 		}

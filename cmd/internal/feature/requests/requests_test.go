@@ -25,7 +25,8 @@ func step(k trace.Kind, seconds time.Duration) trace.Step {
 
 // try returns a try of one request at a node. All tries begin at the same time.
 func try(node string, result requests.Result, steps ...trace.Step) row {
-	e := requests.Entry{Origin: trace.Origin{ID: "a"}, Start: time.Unix(1e9, 0), Path: "/zip", Result: result, Steps: steps}
+	e := requests.Entry{Origin: trace.Origin{ID: "a"}, Start: time.Unix(1e9, 0), Path: "/zip", Result: result}
+	e.Steps = steps
 	for _, s := range steps {
 		e.Took += s.Took
 	}
@@ -129,7 +130,8 @@ func TestOwnListHasOnlyWhatTheResponsesHad(t *testing.T) {
 	for _, r := range list.Requests {
 		got = append(got, fmt.Sprint(r.Path, r.Steps, r.Error))
 	}
-	if got, want := strings.Join(got, ", "), "/mine[git 1.0s]try again, (private)[other 1.0s], /refused[other 1.0s]"; got != want {
+	const want = "/mine[git 1.0s]try again, (private)[other 1.0s], /refused[other 1.0s]"
+	if got := strings.Join(got, ", "); got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
 }
