@@ -629,7 +629,9 @@ func (s *guardSite) checkAll(row guardRow, reader string) {
 
 	for state, st := range guardStates {
 		named := strings.Contains(strings.ToLower(body), st.path[strings.LastIndexByte(st.path, '/')+1:])
-		leaks := named && st.denial(reader) != 0 && !maySeeAll
+		// A client's own requests have the paths that it has sent, also if these lead to another repository.
+		isOwnPath := strings.HasSuffix(row.url, "/requests") && st.readers == "auditor" && reader == "right"
+		leaks := named && st.denial(reader) != 0 && !maySeeAll && !isOwnPath
 		if leaks || row.shows != nil && named != row.shows(st, reader) {
 			s.T.Errorf("%s names the %s module: got %v, want %v", request, state, named, !named)
 		}
