@@ -18,8 +18,8 @@ type Prefixes []string
 // the list is complete. It omits api, artifactory, upload and dl, which are valid prefixes. For
 // example, the downloads are then at /dl/dl/.
 var endpoints = strings.Fields(`account admin assets cached-only dependents device diff events health healthz index
-	manual metrics modules pkg prove raw readyz refused search signin signout src status sumdb uncompressed v1
-	vulndb warm webhook who`)
+	manual metrics modules pkg prove raw readyz refused requests search signin signout src status sumdb uncompressed
+	v1 vulndb warm webhook who`)
 
 // plainPath matches a path that needs no escaping, and contains no "." or ".." element.
 var plainPath = lazyRegexp(`^(/[\w~-][\w.~-]*)+$`)
