@@ -140,12 +140,12 @@ func TestMaxSize(t *testing.T) {
 	s.WantStatus(p, oldZip, 200)
 	waitCopies(s, old, 3)
 	s.WantStatus(p, harness.ArtifactPath(young, artifact.Zip), 200)
-	var index string
+	var stored string
 	s.WaitFor("a drop", func() bool {
-		index = s.WantStatus(p, "/index", 200)
-		return !strings.Contains(index, old.Version) || !strings.Contains(index, young.Version)
-	}, func() string { return index })
-	if strings.Contains(index, old.Version) { // a request counts from its commit, which can come after the next fetch
+		stored = s.WantStatus(p, "/cached-only/"+old.Path+"/@v/list", 200)
+		return !strings.Contains(stored, old.Version) || !strings.Contains(stored, young.Version)
+	}, func() string { return stored })
+	if strings.Contains(stored, old.Version) { // a request counts from its commit, which can come after the next fetch
 		old, oldZip = young, harness.ArtifactPath(young, artifact.Zip)
 	}
 	waitCopies(s, old, 0)
