@@ -142,9 +142,16 @@ func (w *withdrawals) commit(ctx context.Context, path string, untagged, listed 
 	}
 }
 
-// awaitCommit briefly waits for the commit that may have come with a peer's list.
+// awaitCommit briefly waits for the commits that may have come with a peer's list. A version is omitted
+// only once this node has applied both its withdrawal and the new listing.
 func (w *withdrawals) awaitCommit(ctx context.Context, path string, list *entry) {
-	if w.config.Sync == nil || len(w.untagged(ctx, path, list.versions)) == 0 {
+	if w.config.Sync == nil || !w.config.mayBeFromGit(path) {
+		return
+	}
+
+	l, _ := w.Index.Listing(ctx, path) // there may be none
+	hasOldListing := slices.ContainsFunc(l.Versions, func(v string) bool { return !isAmong(v, list.versions) })
+	if !hasOldListing && len(w.untagged(ctx, path, list.versions)) == 0 {
 		return
 	}
 
