@@ -236,7 +236,10 @@ func (c *comparison) compareCutOff() {
 			centre = c.askStored(path, site)
 			derived = site.status == http.StatusNotFound && c.isInfoFromRefusedZip(path, centre)
 			neitherServes := centre.status != http.StatusOK && site.status != http.StatusOK
-			return centre, site, derived || neitherServes || !c.isStored(path)
+
+			// Refused zips, which no edge copies, and their retractions can leave /cached-only an empty list.
+			listsNothing := strings.HasSuffix(path, "/list") && centre == reply{status: http.StatusOK}
+			return centre, site, derived || neitherServes || listsNothing || !c.isStored(path)
 		})
 		if got.status == http.StatusOK || derived {
 			copied = append(copied, path)
