@@ -218,6 +218,12 @@ func TestCachedOnlyListsOnlyStoredZips(t *testing.T) {
 		g.want(cachedOnly+"@v/list", 404, "no zip")
 		g.want(cachedOnly+"@latest", 404, "no zip")
 
+		// It must not get a refused module there.
+		g.apply("rules: [{deny: example.com/lib}]")
+		g.lists(cachedOnly, "")
+		g.want(cachedOnly+"@latest", 403, "deny")
+		g.apply("rules: []")
+
 		g.want(libPath+"@v/v1.0.1.zip", 200, "")
 		g.want(libPath+"@v/v1.1.0.zip", 200, "")
 		g.lists(cachedOnly, "v1.0.1")

@@ -28,6 +28,9 @@ func (f *Filter) onlyHeld(ctx context.Context, req artifact.Request) (*resolve.A
 		return nil, outcome, err
 	}
 	if held = f.config.Fetcher.Cached(ctx, path, held); len(held) == 0 {
+		if f.refusesAll(ctx, path) {
+			return whole, outcome, nil // the rules then refuse it; after a 404, the next proxy would serve it
+		}
 		return nil, outcome, artifact.NotExist("%s: no zip of this module is stored here", path)
 	}
 
@@ -49,6 +52,16 @@ func (f *Filter) onlyHeld(ctx context.Context, req artifact.Request) (*resolve.A
 		return whole, outcome, nil
 	}
 	return r.InfoOf(ctx, r.LatestOf(ctx, path, held)), outcome, nil
+}
+
+// refusesAll reports whether the rules leave no candidate for @latest. It does not use the network.
+func (f *Filter) refusesAll(ctx context.Context, path string) bool {
+	req := artifact.Request{Op: artifact.OpLatest, Module: module.Version{Path: path}, CachedOnly: true}
+	a, _, err := f.config.Resolver.ListOrLatest(ctx, req, nil)
+	if err == nil {
+		_, err = f.Allowed(ctx, req, guard.Alias{}, a)
+	}
+	return guard.IsRefusal(err)
 }
 
 // checkZipOf returns an error if the rules refuse a stored zip.
