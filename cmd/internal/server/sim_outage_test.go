@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -144,18 +145,36 @@ func (s *sim) eachModule(paths []string, f func(l *simLife, path string)) {
 // listUpgrades publishes a newer version of each module, and sends the requests of "go list -m -u".
 // They make the version known to the cluster, and do not fetch its zip.
 func (s *sim) listUpgrades(paths []string) {
-	const version = "v1.9999.0"
 	for _, path := range paths {
-		s.publish(s.rng, path, version)
+		s.publish(s.rng, path, simUpgrade)
 	}
 	s.sleep(simListTTL + time.Second)
 	s.eachModule(paths, func(l *simLife, path string) {
-		for _, file := range []string{"@v/list", "@latest", "@v/" + version + ".info", "@v/" + version + ".mod"} {
+		for _, file := range []string{"@v/list", "@latest", "@v/" + simUpgrade + ".info", "@v/" + simUpgrade + ".mod"} {
 			if a, _ := l.ask("/" + path + "/" + file); a.status != http.StatusOK {
 				s.check.violated("I8: %s answers for %s/%s in a whole cluster: %d %s", l.name, path, file, a.status, a.reason())
 			}
 		}
 	})
+}
+
+// simUpgrade is the version that [sim.listUpgrades] publishes.
+const simUpgrade = "v1.9999.0"
+
+var storedAdvice = regexp.MustCompile(`use the stored (\S+);`)
+
+// followAdvice returns the stored version that the error for the zip of simUpgrade names. For other
+// versions, and if there is no such error, it returns m.
+func (l *simLife) followAdvice(m module.Version) module.Version {
+	if m.Version != simUpgrade {
+		return m
+	}
+
+	a, _ := l.ask(simKey{m, artifact.Zip}.path())
+	if advice := storedAdvice.FindSubmatch(a.body); advice != nil && a.status >= http.StatusServiceUnavailable {
+		m.Version = string(advice[1])
+	}
+	return m
 }
 
 // simListTTL is --list-ttl in a seeded simulation.
@@ -188,7 +207,7 @@ func (l *simLife) goGet(path string, databases map[string]string) error {
 	}
 	// The go command takes the newest version of the list, and other tools take @latest.
 	for _, version := range slices.Compact([]string{versions[len(versions)-1], info.Version}) {
-		m := module.Version{Path: path, Version: version}
+		m := l.followAdvice(module.Version{Path: path, Version: version})
 		for _, kind := range []artifact.Kind{artifact.Info, artifact.Mod, artifact.Zip} {
 			body, err := get(simKey{m, kind}.path())
 			if err != nil {
