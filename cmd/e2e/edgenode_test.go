@@ -238,9 +238,11 @@ func TestEdgeKeepsItsSize(t *testing.T) {
 	o.WantStatus(edge, zipAt(older), http.StatusOK)
 	o.WantResponse(edge, "/example.com/two/@v/list", http.StatusOK, "v1.1.0")
 	o.cut()
-	list := func() string { return o.WantStatus(edge, "/example.com/two/@v/list", http.StatusOK) }
-	o.WaitFor("list without the dropped version", func() bool { return list() == "v1.0.0\n" }, list)
-	o.WantStatus(edge, zipAt(newer), http.StatusServiceUnavailable)
+	o.WantResponse(edge, zipAt(newer), http.StatusServiceUnavailable, "use the stored v1.0.0")
+	o.WantResponse(edge, "/example.com/two/@v/list", http.StatusOK, "v1.1.0")
+	if list := o.WantStatus(edge, "/cached-only/example.com/two/@v/list", http.StatusOK); list != "v1.0.0\n" {
+		t.Errorf("/cached-only lists %q, want only the version that was not evicted", list)
+	}
 	o.connect()
 	o.WaitStatus(edge, zipAt(newer), http.StatusOK)
 }

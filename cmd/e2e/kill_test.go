@@ -128,12 +128,13 @@ func (w *killWork) check(s *harness.Site, p *harness.Process, prefix string, ms 
 	t := s.T
 	t.Helper()
 	for _, m := range ms {
-		held := false
+		held, hasZip := false, false
 		for _, k := range []artifact.Kind{artifact.Info, artifact.Mod, artifact.Zip} {
 			path := harness.ArtifactPath(m, k)
 			before, acknowledged := w.answered[path]
 			code, body := s.Get(p, prefix+path)
 			held = held || code == 200
+			hasZip = k == artifact.Zip && code == 200
 
 			// A prefetch can store a go.mod before its info. Offline, the node then derives the info.
 			isDerived := k == artifact.Info && body == `{"Version":"`+m.Version+`"}`
@@ -149,13 +150,16 @@ func (w *killWork) check(s *harness.Site, p *harness.Process, prefix string, ms 
 		if !held {
 			continue
 		}
-		// Every served version can be verified, and is listed.
+		// Every served version can be verified, and is listed if it has its zip.
 		code, body := s.Get(p, prefix+lookupPath(m))
 		if code != 200 || !strings.Contains(body, "\n"+m.Path+" "+m.Version+" h1:") {
 			t.Errorf("lookup of %s: %d %s", m, code, body)
 		}
 		if before, ok := w.answered[lookupPath(m)]; ok && record(before) != record(body) {
 			t.Errorf("lookup of %s: %q, before it was %q", m, record(body), record(before))
+		}
+		if !hasZip {
+			continue
 		}
 		if code, body := s.Get(p, prefix+"/"+m.Path+"/@v/list"); code != 200 || body != m.Version+"\n" {
 			t.Errorf("list of %s: %d %q", m.Path, code, body)
