@@ -1,12 +1,14 @@
 package server
 
 import (
+	"encoding/json"
 	"regexp"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
+	"modmirror/cmd/internal/api"
 	"modmirror/replicate/catalog"
 )
 
@@ -130,6 +132,46 @@ func TestRepeatedConfirmationChangesNothing(t *testing.T) {
 		confirm("POST /admin/removals/change", removal+"|undo=1")
 		boss.want(409, "POST /admin/removals/change", remove)
 		z.wantAudits(catalog.ActionRemove, "", 1)
+		z.awaitAll()
+	})
+}
+
+func TestRepeatedApprovalCompletesTheLogin(t *testing.T) {
+	proofField := regexp.MustCompile(`proof=(\w+)`)
+	inZones(t, 1, nil, func(z *zones) {
+		z.sleep(30 * time.Second) // for the feature level
+		dev := z.visitor("dev", false, z.nodes[0])
+		browser, otherBrowser := dev.signedIn(), dev.signedIn()
+		laptop := visitor{t: z.t, node: z.nodes[1]}
+		start := func() (login api.DeviceStarted) {
+			if err := json.Unmarshal([]byte(laptop.want(200, "POST /v1/device", `{"port":1}`)), &login); err != nil {
+				z.t.Error(err)
+			}
+			return login
+		}
+
+		login := start()
+		_, link, _ := strings.Cut(login.URLComplete, "?")
+		approve := link + "|decision=approve"
+
+		browser.want(200, "POST /device", approve, "Approved")
+		page := browser.at(z.nodes[2]).want(200, "POST /device", approve, "Approved")
+		otherBrowser.want(404, "POST /device", approve, "already used")
+		browser.want(404, "POST /device", link+"|decision=deny", "already used")
+		browser.want(404, "POST /device", link, "already used")
+
+		proof := strings.TrimPrefix(proofField.FindString(page), "proof=")
+		poll := `{"deviceCode":"` + login.DeviceCode + `","proof":"` + proof + `"}`
+		laptop.want(200, "POST /v1/device/poll", poll, "approved")
+		browser.want(200, "POST /device", approve, "Return to your terminal")
+		laptop.want(200, "POST /v1/device/poll", poll, "expired")
+
+		login = start()
+		code := "code=" + login.UserCode
+		browser.want(200, "POST /device", code+"|decision=deny", "Denied")
+		browser.want(200, "POST /device", code+"|decision=deny", "Denied")
+		browser.want(404, "POST /device", code+"|decision=approve", "already used")
+		laptop.want(200, "POST /v1/device/poll", `{"deviceCode":"`+login.DeviceCode+`"}`, "denied")
 		z.awaitAll()
 	})
 }

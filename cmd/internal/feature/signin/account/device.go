@@ -159,6 +159,7 @@ func (p *Pages) serveDevice(w http.ResponseWriter, r *http.Request, key deviceKe
 		return templates.Render(w, r, http.StatusOK, "code", page)
 	}
 
+	key.Session, key.Decision = reader.Token, decision
 	q, err := p.logins.Look(r.Context(), reader, key)
 	page.Request = q
 	page.Remote = q.IsRemote(key, page.Browser)

@@ -34,11 +34,15 @@ func (q deviceRequest) IsRemote(key deviceKey, browser netip.Addr) bool {
 	return key.Link == "" && q.From != browser
 }
 
-// deviceKey identifies the login that a user is approving or denying. Only one of its fields is
+// deviceKey identifies the login that a user is approving or denying. Either UserCode or Link is
 // set.
 type deviceKey struct {
 	UserCode string `json:"userCode,omitempty"` // exactly as the user typed it
 	Link     string `json:"link,omitempty"`
+
+	// Session and Decision say who has pressed which button, so that a repeat can be recognized.
+	Session  string `json:"session,omitempty"`
+	Decision string `json:"decision,omitempty"`
 }
 
 // Errors returned by [deviceLogins].

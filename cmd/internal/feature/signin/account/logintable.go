@@ -33,6 +33,8 @@ type pendingLogin struct {
 	// issued.
 	state    api.DeviceState
 	approver *auth.Reader
+	// decidedWith is the key of the last approval or denial.
+	decidedWith deviceKey
 	// proof, if not empty, is a secret that the polling client must present to receive the token.
 	proof string
 	// delivering is true while a poll request is issuing the token, so that a concurrent poll
@@ -117,7 +119,7 @@ func equal(a, b string) bool { return subtle.ConstantTimeCompare([]byte(a), []by
 var withoutSeparators = strings.NewReplacer("-", "", " ", "")
 
 // decide shows, approves or denies the login identified by m.Key. It returns nil if this node has
-// no such login, and an empty answer if the login has already been decided.
+// no such login, and an empty answer if the login has already been decided by another form.
 func (t *loginTable) decide(m deviceMessage) *deviceAnswer {
 	code := withoutSeparators.Replace(strings.ToUpper(strings.TrimSpace(m.Key.UserCode)))
 	byLink := m.Key.Link != ""
@@ -134,6 +136,13 @@ func (t *loginTable) decide(m deviceMessage) *deviceAnswer {
 		return nil
 	}
 
+	// After a double click, the browser shows only the second response, which needs the proof too.
+	request := e.deviceRequest
+	if m.Key.Session != "" && m.Key == e.decidedWith {
+		request.Proof = e.proof
+		return &deviceAnswer{Request: &request}
+	}
+
 	// After an approval by link, the browser must pass a secret (e.proof) to the waiting "modmirror
 	// login" command. Until the command presents that secret, the person may still fall back to
 	// typing the code.
@@ -142,10 +151,11 @@ func (t *loginTable) decide(m deviceMessage) *deviceAnswer {
 		return &deviceAnswer{}
 	}
 
-	request := e.deviceRequest
 	switch {
 	case m.Deny:
 		e.state = api.LoginDenied
+		e.proof = ""
+		e.decidedWith = m.Key
 	case m.Approver != nil:
 		if byLink {
 			request.Proof = rand.Text()
@@ -153,6 +163,7 @@ func (t *loginTable) decide(m deviceMessage) *deviceAnswer {
 		e.state = api.LoginApproved
 		e.approver = m.Approver
 		e.proof = request.Proof
+		e.decidedWith = m.Key
 	}
 	return &deviceAnswer{Request: &request}
 }
