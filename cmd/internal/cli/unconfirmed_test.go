@@ -1,0 +1,61 @@
+package cli
+
+import (
+	"encoding/json"
+	"net/http"
+	"net/http/httptest"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"modmirror/cmd/internal/api"
+	"modmirror/cmd/internal/client/login"
+	"modmirror/replicate/cluster"
+)
+
+var lagging = api.Confirmation{Unconfirmed: []cluster.Unconfirmed{{Name: "n3", Answers: true}}}
+
+// mirrorThatSends returns the URL of a mirror that has one response for all requests.
+func mirrorThatSends[R any](t *testing.T, response R) string {
+	mirror := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		_ = json.NewEncoder(w).Encode(response)
+	}))
+	t.Cleanup(mirror.Close)
+	return mirror.URL
+}
+
+func TestOnlyRestrictionsFailWhileANodeLags(t *testing.T) {
+	const named, committed = "node n3 does not have this change", "the change is committed"
+	at := func(url, line string) []string {
+		return append(strings.Fields(line), "--server", url, "--token-file", configFileWith(t, "secret"))
+	}
+
+	decided := mirrorThatSends(t, api.ShadowedReport{Confirmation: lagging})
+	wantOutput(t, at(decided, "private disown example.com/m"), 1, named, committed)
+	wantOutput(t, at(decided, "private adopt example.com/m"), 0, named)
+
+	blocks := []api.Block{{Module: "example.com/m", Version: "v1.0.0", State: api.Blocked}}
+	blocked := mirrorThatSends(t, api.BlocksReport{Blocks: blocks, Confirmation: lagging})
+	wantOutput(t, at(blocked, "blocks --confirm"), 1, named, committed)
+	wantOutput(t, at(blocked, "blocks --recheck example.com/m"), 1, named, committed)
+
+	clean := mirrorThatSends(t, api.BlocksReport{Confirmation: lagging})
+	wantOutput(t, at(clean, "blocks --recheck example.com/m"), 0)
+}
+
+func TestLogoutFailsWhileANodeLags(t *testing.T) {
+	home := t.TempDir()
+	for _, name := range []string{"HOME", "XDG_CONFIG_HOME", "AppData"} {
+		t.Setenv(name, home)
+	}
+	t.Setenv("GOENV", filepath.Join(home, "env"))
+	t.Setenv("NETRC", filepath.Join(home, "netrc"))
+	t.Setenv("GO_TELEMETRY_CHILD", "2") // keeps the go command from writing to home in the background
+
+	state := login.State{Logins: []login.Login{{URL: mirrorThatSends(t, api.Token{Confirmation: lagging}), Token: "t"}}}
+	if err := state.Save(); err != nil {
+		t.Fatal(err)
+	}
+	wantOutput(t, []string{"logout"}, 1, "You are logged out", "is committed, but not all nodes")
+	wantOutput(t, []string{"logout"}, 0, "You are not logged in")
+}
