@@ -28,7 +28,7 @@ const (
 	maxPackageSymbols = 500
 	maxPackages       = 1000
 	maxProblems       = 10
-	maxInternalSize   = 64 << 20 // bytes of memory for the declarations of all internal packages
+	maxInternalSize   = 32 << 20 // bytes of memory for the declarations of all internal packages
 )
 
 // Package describes how a package's exported API differs between the two versions.
@@ -59,7 +59,7 @@ type apiComparison struct {
 	from, to     *browse.Module
 	changedFiles map[string]bool
 	dirs         map[string]string // the directories of the old version's packages, by import path
-	upgraded     upgrades
+	hasUpgrades  bool              // the new version may need other versions of its dependencies
 	// importers returns the directories that import each path in the old version.
 	importers func() map[string][]string
 
@@ -67,6 +67,7 @@ type apiComparison struct {
 	internalSize int
 	symbolsLeft  int // how many more symbols the report may list
 	problems     map[string]bool
+	foreign      map[string]bool // the [tracer.foreign] of all public packages
 }
 
 // pkgComparison holds the changes of one package. It keeps only the old version: a client can
@@ -80,16 +81,18 @@ type pkgComparison struct {
 // compareAPI compares the packages whose files differ, and those that may expose a change of an
 // internal package or a required module. It needs r.Files and r.Requirements.
 func (r *Report) compareAPI(ctx context.Context, from, to *browse.Module) {
+	mayUpgrade := func(q Requirement) bool { return q.IsModule() && q.Change != Removed }
 	c := &apiComparison{
 		Report:       r,
 		from:         from,
 		to:           to,
 		changedFiles: map[string]bool{},
 		dirs:         map[string]string{},
-		upgraded:     upgradesOf(from, r.Requirements),
+		hasUpgrades:  r.RequirementsIncomplete || slices.ContainsFunc(r.Requirements, mayUpgrade),
 		internal:     map[string]*pkgComparison{},
 		symbolsLeft:  maxSymbols,
 		problems:     map[string]bool{},
+		foreign:      map[string]bool{},
 	}
 	c.importers = sync.OnceValue(func() map[string][]string { return c.findImporters(ctx) })
 
@@ -113,6 +116,23 @@ func (r *Report) compareAPI(ctx context.Context, from, to *browse.Module) {
 
 	c.comparePublic(ctx, c.affectedPublicDirs(ctx, changedDirs))
 	slices.SortFunc(r.API, func(a, b Package) int { return cmp.Compare(a.Path, b.Path) })
+
+	if len(c.foreign) > 0 {
+		c.addProblem("The requirements have changed, and the API depends on packages of other modules. "+
+			"Compare those too: %s.", strings.Join(slices.Sorted(maps.Keys(c.foreign)), ", "))
+	}
+}
+
+// mayBeUpgraded reports whether a package of another module may have changed. Its own module need
+// not have another version, because it can expose the types of any other requirement.
+func (c *apiComparison) mayBeUpgraded(importPath string) bool {
+	_, isOwn := c.dirs[importPath]
+	return c.hasUpgrades && !isOwn && !isStandard(importPath)
+}
+
+func isStandard(importPath string) bool {
+	host, _, _ := strings.Cut(importPath, "/")
+	return !strings.Contains(host, ".")
 }
 
 // addProblem notes why the comparison is incomplete.
@@ -140,9 +160,9 @@ func (c *apiComparison) affectedPublicDirs(ctx context.Context, changedDirs map[
 		}
 	}
 
-	if c.upgraded.any() {
+	if c.hasUpgrades {
 		for _, path := range slices.Sorted(maps.Keys(c.importers())) {
-			if _, isOwn := c.dirs[path]; !isOwn && c.upgraded.moduleOf(path) != nil {
+			if c.mayBeUpgraded(path) {
 				sources = append(sources, path)
 			}
 		}
@@ -245,9 +265,8 @@ func (c *apiComparison) addPackage(p *pkgComparison) {
 	}
 
 	t := c.trace(p, c.internal)
-	for _, q := range t.modules {
-		c.addProblem("The API depends on %s, whose required version has changed from %s to %s. Compare those too.",
-			q.Path, q.From, q.To)
+	for _, path := range t.foreign {
+		c.foreign[path] = true
 	}
 	if len(t.found) == 0 {
 		return
@@ -289,7 +308,7 @@ func (c *apiComparison) findImporters(ctx context.Context) map[string][]string {
 			c.addProblem("The imports of %s cannot all be read.", c.from.ImportPath(dir))
 		}
 		for _, path := range imports {
-			if _, isOwn := c.dirs[path]; isOwn || c.upgraded.moduleOf(path) != nil {
+			if _, isOwn := c.dirs[path]; isOwn || c.mayBeUpgraded(path) {
 				importers[path] = append(importers[path], dir)
 			}
 		}

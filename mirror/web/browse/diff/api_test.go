@@ -145,14 +145,15 @@ func TestChangeOnOnePlatformNamesIt(t *testing.T) {
 
 func TestAPIIsIncompleteIfItDependsOnWhatWasNotCompared(t *testing.T) {
 	t.Parallel()
-	const goMod = "module a.org/m\nrequire b.org/dep %s\nrequire b.org/dep/nested v1.0.0\n"
+	const goMod = "module a.org/m\nrequire b.org/dep %s\nrequire b.org/other v1.0.0\n"
 	for name, c := range map[string]struct{ decls, want string }{
-		"an upgraded module":          {`import "b.org/dep/p"; type T = p.T`, "b.org/dep, whose required version"},
-		"through an internal package": {`import "a.org/m/internal/uses"; var V uses.T`, "b.org/dep, whose"},
+		"an upgraded module":          {`import "b.org/dep/p"; type T = p.T`, "those too: b.org/dep/p."},
+		"through an internal package": {`import "a.org/m/internal/uses"; var V uses.T`, "those too: b.org/dep."},
+		"a module that may expose it": {`import "b.org/other"; type T struct{ other.T }`, "those too: b.org/other."},
 		"a syntax error":              {`import "b.org/dep/p"; func (`, "has an error"},
 
-		"only in a function":      {`import "b.org/dep/p"; func F() { p.F() }`, ""},
-		"a module nested in that": {`import "b.org/dep/nested"; type T = nested.T`, ""},
+		"only in a function":   {`import "b.org/dep/p"; func F() { p.F() }`, ""},
+		"the standard library": {`import "io"; type T = io.Reader`, ""},
 	} {
 		from, to := source(c.decls), source(c.decls)
 		for version, files := range map[string]texts{"v1.0.0": from, "v1.1.0": to} {
@@ -164,6 +165,39 @@ func TestAPIIsIncompleteIfItDependsOnWhatWasNotCompared(t *testing.T) {
 		if r.APIIncomplete != (c.want != "") || !strings.Contains(fmt.Sprint(r.Limits), c.want) {
 			t.Errorf("%s: incomplete = %v, limits %q; want %q", name, r.APIIncomplete, r.Limits, c.want)
 		}
+	}
+}
+
+func TestAPIIsIncompleteAfterOtherChangesOfGoMod(t *testing.T) {
+	t.Parallel()
+	const plain = "module a.org/m\n"
+	for name, c := range map[string]struct{ from, to, want string }{
+		"a first requirement":   {plain, plain + "require b.org/dep v1.1.0", "those too: b.org/dep."},
+		"another module path":   {plain, "module c.org/m", "declares the path c.org/m"},
+		"a corrected path":      {"module c.org/m", plain, ""},
+		"a fork, for a replace": {"module c.org/m", "module c.org/m", ""},
+	} {
+		from, to := source(`import "b.org/dep"; type T = dep.T`), source(`import "b.org/dep"; type T = dep.T`)
+		from["go.mod"], to["go.mod"] = c.from, c.to
+
+		r := reportOf(t, from, to)
+		if r.APIIncomplete != (c.want != "") || !strings.Contains(fmt.Sprint(r.Limits), c.want) {
+			t.Errorf("%s: incomplete = %v, limits %q; want %q", name, r.APIIncomplete, r.Limits, c.want)
+		}
+	}
+}
+
+// The names in a declaration count toward the limit on memory, as the declarations themselves do.
+func TestPackageWithTooManyNamesIsLeftOut(t *testing.T) {
+	t.Parallel()
+	to := source("")
+	for _, name := range []string{"B", "C"} {
+		to[name+".go"] = "package m\nfunc " + name + "(" + strings.Repeat("t,", maxFileRefs*3/4) + ")"
+	}
+
+	r := reportOf(t, source(""), to)
+	if !r.APIIncomplete || !strings.Contains(fmt.Sprint(r.Limits), "C.go is left out: the package is too large") {
+		t.Errorf("incomplete = %v, limits %q; want C.go to be left out", r.APIIncomplete, r.Limits)
 	}
 }
 

@@ -32,7 +32,33 @@ func compareDecls(ctx context.Context, from, to *pkgDecls) map[node][]change {
 			compare(n)
 		}
 	}
+
+	addLostConversions(changes, from, to)
 	return changes
+}
+
+// addLostConversions adds a change if two exported structs had the same fields, and now differ in
+// unexported ones. Clients can then no longer convert one to the other.
+func addLostConversions(changes map[node][]change, from, to *pkgDecls) {
+	alike := map[uint64][]change{} // by the old fields
+	for n, old := range from.nodes {
+		if n.aspect == comparability && isVisible(n) && old[0].fields != 0 && len(to.nodes[n]) > 0 {
+			alike[old[0].fields] = append(alike[old[0].fields], change{from: old[0], to: to.nodes[n][0]})
+		}
+	}
+
+	for _, group := range alike {
+		if !slices.ContainsFunc(group, func(c change) bool { return c.to.fields != group[0].to.fields }) {
+			continue
+		}
+
+		for _, c := range group {
+			if n := (node{name: c.to.name}); c.to.fields != c.from.fields && changes[n] == nil {
+				c.note = "It can no longer be converted to a struct that had the same fields."
+				changes[n] = []change{c}
+			}
+		}
+	}
 }
 
 func isUnchanged(a, b *decl) bool {
@@ -42,10 +68,11 @@ func isUnchanged(a, b *decl) bool {
 // variant identifies one of a name's declarations, of which each platform can have its own.
 type variant struct {
 	name, member, constraint string
+	kind                     declKind
 	shape                    uint64
 }
 
-func (d *decl) variant() variant { return variant{d.name, d.member, d.constraint, d.shape} }
+func (d *decl) variant() variant { return variant{d.name, d.member, d.constraint, d.kind, d.shape} }
 
 func compareNode(from, to *pkgDecls, n node) []change {
 	switch n.aspect {

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"go/ast"
 	"go/token"
+	"hash/maphash"
 	"strings"
 
 	"modmirror/mirror/base/printable"
@@ -43,6 +44,7 @@ type decl struct {
 	// fieldOrder is a hash of a struct's field names. It is 0 if one of them is unexported, because
 	// clients then cannot write a literal without keys.
 	fieldOrder uint64
+	fields     uint64 // a hash of the names and types of all fields; 0 if the type has none
 }
 
 func (d *decl) fullName() string {
@@ -141,7 +143,7 @@ func readDecls(m *browse.Module, f browse.File, importPath string, maxSize int) 
 }
 
 func (r *declReader) add(d decl) {
-	const declSize, refSize = 250, 40
+	const declSize, refSize = 250, 120 // a trace also keeps each ref, in a list and a map
 
 	if d.name == "_" || d.member == "_" || r.size > r.maxSize {
 		return
@@ -288,17 +290,17 @@ func (r *declReader) addType(spec *ast.TypeSpec) {
 	}
 
 	d.shape, d.uses = s.take()
-	r.add(d)
 
 	_, isInterface := spec.Type.(*ast.InterfaceType)
 	for _, f := range members {
-		r.addMembers(d.name, f, isInterface)
+		r.addMembers(&d, f, isInterface)
 	}
+	r.add(d)
 }
 
-// addMembers adds the fields or the method in one line of a type.
-func (r *declReader) addMembers(owner string, f *ast.Field, isMethod bool) {
-	d := decl{name: owner, kind: fieldDecl, text: r.outline.Text(f.Type.Pos(), f.End())}
+// addMembers adds the fields or the method in one line of a type, and updates owner.fields.
+func (r *declReader) addMembers(owner *decl, f *ast.Field, isMethod bool) {
+	d := decl{name: owner.name, kind: fieldDecl, text: r.outline.Text(f.Type.Pos(), f.End())}
 	if isMethod {
 		d.kind = methodSpecDecl
 	}
@@ -308,14 +310,18 @@ func (r *declReader) addMembers(owner string, f *ast.Field, isMethod bool) {
 	}
 
 	r.shaper.write(f.Type)
+	typeShape, uses := r.shaper.take()
+	d.shape, d.uses = typeShape, uses
 	if f.Tag != nil {
-		r.shaper.word(f.Tag.Value)
+		d.shape += hash(f.Tag.Value) // conversions ignore tags
 	}
-	d.shape, d.uses = r.shaper.take()
 
 	for _, name := range fieldNames(f) {
 		d.member = name
 		r.add(d)
+		if !isMethod {
+			owner.fields = maphash.Comparable(seed, [...]uint64{owner.fields, hash(name), typeShape})
+		}
 	}
 }
 

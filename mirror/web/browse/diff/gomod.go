@@ -50,6 +50,7 @@ func (r Requirement) group() int {
 // go.mod counts as empty. If a go.mod requires a module twice, the higher version counts.
 func (r *Report) compareGoMod(_ context.Context, from, to *browse.Module) error {
 	var versions [2]map[string]string // required versions by path, in the old and the new go.mod
+	var declared [2]string            // the paths in their module lines
 	indirect := map[string]bool{}
 	for i, m := range []*browse.Module{from, to} {
 		data, readErr := m.ReadFile("go.mod", gomod.MaxRead)
@@ -72,6 +73,13 @@ func (r *Report) compareGoMod(_ context.Context, from, to *browse.Module) error 
 			}
 		}
 		versions[i]["go"], versions[i]["toolchain"] = f.Go, f.Toolchain
+		declared[i] = f.Module
+	}
+
+	if path := declared[1]; path != "" && path != declared[0] && path != to.Version.Path {
+		r.APIIncomplete = true
+		r.Limits = append(r.Limits, fmt.Sprintf("The go.mod of %s declares the path %s. Clients cannot require %s.",
+			to.Version.Version, printable.Clip(path, 300), to.Version))
 	}
 
 	paths := slices.AppendSeq(slices.Collect(maps.Keys(versions[0])), maps.Keys(versions[1]))

@@ -7,7 +7,8 @@ import (
 )
 
 // maxPackageSize limits the memory for the declarations of one version of a package, in bytes.
-const maxPackageSize = 64 << 20
+// The largest package of the AWS SDK takes about 14 MiB.
+const maxPackageSize = 32 << 20
 
 // packageClause is the name under which a package's own name is compared.
 const packageClause = "package"

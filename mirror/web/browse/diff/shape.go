@@ -23,7 +23,7 @@ var seed = maphash.MakeSeed()
 
 func hash(text string) uint64 { return maphash.String(seed, text) }
 
-const maxFileRefs = 1_000_000
+const maxFileRefs = 200_000
 
 // ref is a node of some package.
 type ref struct {
@@ -60,7 +60,7 @@ func newShaper(pkg string, imports []*ast.ImportSpec) *shaper {
 		for _, name := range usualNames(importPath) {
 			s.imports[name] = append(s.imports[name], importPath)
 		}
-		if host, _, _ := strings.Cut(importPath, "/"); strings.Contains(host, ".") {
+		if !isStandard(importPath) {
 			s.unnamed = append(s.unnamed, importPath)
 		}
 	}

@@ -6,9 +6,6 @@ import (
 	"maps"
 	"path"
 	"slices"
-
-	"modmirror/mirror/artifact/gomod"
-	"modmirror/mirror/web/browse"
 )
 
 // tracer follows a package's exported names to the hidden declarations that they depend on.
@@ -19,7 +16,7 @@ type tracer struct {
 	visited  map[ref]bool
 
 	found   []finding
-	modules []*Requirement // the other modules that were reached, and have another version
+	foreign []string // the packages of other modules that were reached, and may have changed
 }
 
 // finding is a change that clients can notice. Its Symbol lacks the text of the declarations.
@@ -84,11 +81,8 @@ func (t *tracer) follow(name string) {
 // enter returns the internal package with this path, or nil if the trace ends there. A public
 // package of the module has its own entry in the report.
 func (t *tracer) enter(importPath string) *pkgComparison {
-	if _, isOwn := t.dirs[importPath]; !isOwn {
-		q := t.upgraded.moduleOf(importPath)
-		if q != nil && !slices.Contains(t.modules, q) {
-			t.modules = append(t.modules, q)
-		}
+	if t.mayBeUpgraded(importPath) && len(t.foreign) < maxProblems && !slices.Contains(t.foreign, importPath) {
+		t.foreign = append(t.foreign, importPath)
 	}
 	return t.internal[importPath]
 }
@@ -102,42 +96,4 @@ func (t *tracer) addChanges(p *pkgComparison, n node, via string) {
 		}
 		t.found = append(t.found, finding{s, c.from, c.to})
 	}
-}
-
-// upgrades maps each module that the old version requires to its change. The value is nil if the
-// required version is the same.
-type upgrades map[string]*Requirement
-
-func upgradesOf(from *browse.Module, changes []Requirement) upgrades {
-	u := upgrades{}
-	for i, q := range changes {
-		if q.IsModule() && q.Change == Changed {
-			u[q.Path] = &changes[i]
-		}
-	}
-	if len(u) == 0 {
-		return nil
-	}
-
-	// The other modules matter because they can be nested in a changed one.
-	data, _ := from.ReadFile("go.mod", gomod.MaxRead) // compareGoMod has read and parsed it
-	f, _ := gomod.Parse(data)
-	for _, mv := range f.Require {
-		if u[mv.Path] == nil {
-			u[mv.Path] = nil
-		}
-	}
-	return u
-}
-
-func (u upgrades) any() bool { return len(u) > 0 }
-
-// moduleOf returns the change of the module that provides a package, or nil if there is none.
-func (u upgrades) moduleOf(importPath string) *Requirement {
-	for prefix := importPath; u.any() && prefix != "." && prefix != "/"; prefix = path.Dir(prefix) {
-		if q, ok := u[prefix]; ok {
-			return q
-		}
-	}
-	return nil
 }
