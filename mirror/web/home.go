@@ -53,7 +53,7 @@ type storedRow struct {
 }
 
 func (p *Page) serveHome(w http.ResponseWriter, r *http.Request) (err error) {
-	w.Header().Set("Vary", "Accept, User-Agent")
+	w.Header().Add("Vary", "Accept, User-Agent")
 	if !layout.WantsHTML(r) {
 		layout.SendText(w, r, http.StatusOK, p.setupText(r))
 		return nil

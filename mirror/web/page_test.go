@@ -59,7 +59,7 @@ func TestSetup(t *testing.T) {
 		if resp.Header.Get("Content-Type") != "text/plain; charset=utf-8" || strings.Contains(body, "<") || !strings.Contains(body, setup+"\n") || !strings.Contains(body, "go env -u GOPROXY") {
 			t.Errorf("for terminals: %v\n%s", resp.Header, body)
 		}
-		if !strings.Contains(resp.Header.Get("Vary"), "User-Agent") {
+		if strings.Join(resp.Header.Values("Vary"), ", ") != "Accept-Encoding, Accept, User-Agent" {
 			t.Errorf("a cache could mix them up: %v", resp.Header)
 		}
 	}
