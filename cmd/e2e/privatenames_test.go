@@ -85,12 +85,6 @@ func TestNoCommandSendsAPrivateNameToAPublicSource(t *testing.T) {
 	for _, mv := range []module.Version{served, refused, onlyInGoEnv} {
 		commands := commandsWithModule(g, mv)
 		for _, command := range slices.Sorted(maps.Keys(commands)) {
-			// These commands query the source of one module on purpose, and do not read GOPRIVATE.
-			queriesSource := slices.Contains([]string{"doctor", "private check", "waiver request"}, command)
-			if mv == onlyInGoEnv && queriesSource {
-				continue
-			}
-
 			args := slices.Concat(strings.Fields(command), commands[command], []string{"--data-dir", g.Data})
 			out, code := g.Site.RunWithExitCode(args...)
 			outputs[command+" "+mv.Path] = fmt.Sprintf("exit code %d\n%s", code, out)
@@ -105,6 +99,8 @@ func TestNoCommandSendsAPrivateNameToAPublicSource(t *testing.T) {
 
 	g.WantContains(outputs["warm "+onlyInGoEnv.Path], "exit code 0", "skipped "+onlyInGoEnv.String())
 	g.WantContains(outputs["export "+onlyInGoEnv.Path], "exit code 1", "GOPRIVATE")
+	g.WantContains(outputs["waiver request "+onlyInGoEnv.Path], "exit code 1", "GONOPROXY=none")
+	g.WantContains(outputs["waiver request "+served.Path], "exit code 0")
 	g.WantContains(g.wantExit(exitOK, "warm", served.String(), "--data-dir", g.Data), "0 failed")
 	g.WantContains(g.export(exitOK, "served.tar", served.String(), "--with-private=*"), "of which 1 private")
 

@@ -63,6 +63,9 @@ type WaiverRequest struct {
 	Reason  string `json:"reason"`
 	// By is the requester's name. On the client port, the token's name is used instead.
 	By string `json:"by"`
+	// NoProxy is true if the requester's GONOPROXY matches the module. The mirror then refuses the
+	// request unless the module is private, because it would query a public source.
+	NoProxy bool `json:"noProxy,omitzero"`
 }
 
 // The states of a request for a waiver.

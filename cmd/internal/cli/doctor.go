@@ -46,6 +46,10 @@ Run it as root or as the node's user. If the node is stopped, set its HTTPS_PROX
 			return config.Errorf("--timeout: want a positive duration such as 10s")
 		}
 
+		if cmd.Flags().Changed("module") { // the default is public, even with GOPRIVATE=*
+			cfg.NoProxy = noProxyPatterns()
+		}
+
 		if err := fillDoctorConfig(&cfg, node, cmd.Flags()); err != nil {
 			return err
 		}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"golang.org/x/mod/module"
 
 	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/client"
@@ -46,7 +47,14 @@ func waiverRequestCommand() *cobra.Command {
 		if strings.TrimSpace(*reason) == "" {
 			return config.Errorf("set --reason")
 		}
-		return send(api.WaiverRequest{Module: mv.Path, Version: mv.Version, Reason: *reason, By: client.Actor()})
+
+		return send(api.WaiverRequest{
+			Module:  mv.Path,
+			Version: mv.Version,
+			Reason:  *reason,
+			By:      client.Actor(),
+			NoProxy: module.MatchPrefixPatterns(noProxyPatterns(), mv.Path),
+		})
 	}
 	return cmd
 }

@@ -92,7 +92,7 @@ func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 		HasProxies:   len(n.config.Access.Trusted) > 0,
 	})
 	n.parts.onRun(requestLists.Run)
-	waivers := policy.Waivers{Policies: n.policy, Mirror: m}
+	waivers := policy.Waivers{Policies: n.policy, Mirror: m, Private: n.privateModules}
 	tokens := signin.Tokens{
 		Raft:    n.cluster.Raft,
 		People:  n.logins.People,

@@ -37,6 +37,7 @@ type Config struct {
 	Direct   bool   // whether public modules may also be fetched using git
 	// Module is the path of the public module that is requested to test each upstream.
 	Module    string
+	NoProxy   string // patterns of the modules that must not be requested, as in GONOPROXY
 	Databases []sumdb.Spec
 	Witnesses []witness.Spec
 	Network   upstream.Config // Network.Git.Dir is set by Run

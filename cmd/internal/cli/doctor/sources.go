@@ -66,6 +66,11 @@ func (c *checker) checkModuleProxy(ctx context.Context, endpoint *upstream.Endpo
 			"%s was not queried: %s is not a public module", endpoint, c.Module)
 		return
 	}
+	if module.MatchPrefixPatterns(c.NoProxy, c.Module) {
+		c.add(Warn, "upstream", "name another module with --module, or set GONOPROXY=none if it is public",
+			"%s was not queried: %s matches your GOPRIVATE or GONOPROXY", endpoint, c.Module)
+		return
+	}
 
 	path := "/" + escaped + "/@v/list"
 	start := time.Now()

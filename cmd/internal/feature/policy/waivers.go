@@ -15,6 +15,7 @@ import (
 	"modmirror/mirror"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/artifact/names"
+	"modmirror/mirror/auth/private"
 	"modmirror/mirror/guard"
 	"modmirror/mirror/guard/policy"
 	"modmirror/replicate/catalog"
@@ -32,7 +33,8 @@ import (
 type Waivers struct {
 	Policies *Policies
 	// Mirror is used to check that the caller may read a module and its source repository.
-	Mirror *mirror.Mirror
+	Mirror  *mirror.Mirror
+	Private *private.List
 }
 
 // Values for the lookUp argument of the guard's methods. That argument controls whether the guard
@@ -155,6 +157,11 @@ func (s Waivers) Ask(r api.Request, body api.WaiverRequest) (api.Waiver, error) 
 	mv, err := names.ParseVersion(body.Module + "@" + body.Version)
 	if err != nil {
 		return api.Waiver{}, artifact.BadRequest("%v", err)
+	}
+
+	if body.NoProxy && !s.Private.IsHidden(mv.Path) {
+		return api.Waiver{}, artifact.BadRequest("the module matches your GOPRIVATE or GONOPROXY, so your go command " +
+			"does not get it from this mirror; if it is public, repeat the command with GONOPROXY=none")
 	}
 
 	if !r.Caller.Admin {
