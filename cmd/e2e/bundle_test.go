@@ -254,7 +254,7 @@ func TestBundleWithPrivateModulesAndRules(t *testing.T) {
 	g.WantContains(importBundle(exitFailure, g.file("old.tar")), "3 imported", "unsigned   "+secret.String(), "4 .info files, 4 version lists, the rules")
 	g.WantStatus(inner, zipOf(secret), http.StatusNotFound)
 	_, key, _ := strings.Cut(g.export(exitOK, "next.tar", "--since", g.file("old.tar")), "\nimport with")
-	g.WantContains(importBundle(exitFailure, g.file("next.tar")), "0 imported", "the removals and malware blocks")
+	g.WantContains(importBundle(exitOK, g.file("next.tar")), "0 imported")
 	g.WantContains(importBundle(exitFailure, g.file("next.tar"),
 		"--exporter-key", g.Write("line.key", "import with"+key)), "gap        bundle")
 	importBundle(exitOK, g.file("old.tar"), g.file("next.tar"), g.keyFlag())

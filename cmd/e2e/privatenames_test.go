@@ -177,6 +177,21 @@ func TestBundleWithoutRulesCarriesRemovals(t *testing.T) {
 	g.WantStatus(inner, zipOf(lib), http.StatusOK)
 }
 
+func TestImportWithoutKeyFailsOnlyIfItLeavesSomethingOut(t *testing.T) {
+	t.Parallel()
+	g := airGap{harness.NewCompany(t, 0)}
+	lib := g.AddPublic("lib")
+	g.Start()
+	_, importBundle := g.startOffline("inner")
+
+	g.export(exitOK, "empty.tar", "--all")
+	importBundle(exitOK, g.file("empty.tar"))
+
+	g.MustRun("remove", lib.String(), "--reason=malware", "--yes", "--data-dir", g.Data)
+	g.export(exitOK, "removal.tar", "--all")
+	g.WantContains(importBundle(exitFailure, g.file("removal.tar")), "the removals and malware blocks")
+}
+
 func TestExportRefusesAFeedWithAPrivateName(t *testing.T) {
 	t.Parallel()
 	g := airGap{harness.NewCompany(t, 0)}

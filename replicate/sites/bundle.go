@@ -89,9 +89,8 @@ func (c *Centre) PrivateNames(r rules.Rules) ([]string, error) {
 
 // AdoptRefusals commits the removals and blocks from a bundle that key has signed, and undoes the
 // earlier ones that the bundle's centre has withdrawn. It changes nothing if the site has a [Link],
-// or newer rules of that centre.
-func (s *Site) AdoptRefusals(ctx context.Context, r rules.Refusals, key note.Verifier,
-	isPrivate func(modulePath string) bool) error {
+// or newer rules of that centre, and nothing about a module that a newer bundle has covered.
+func (s *Site) AdoptRefusals(ctx context.Context, r rules.Refusals, key note.Verifier) error {
 	if s.hasLink() {
 		return nil
 	}
@@ -119,13 +118,21 @@ func (s *Site) AdoptRefusals(ctx context.Context, r rules.Refusals, key note.Ver
 		return nil
 	}
 
-	isCovered := coverage(r.Private, isPrivate)
+	isCovered := coverage(r.Private, s.config.IsPrivate)
 	want := refusalSet{removals: r.Removals, blocks: r.Blocks, author: author}
 	want.governs = func(modulePath, by string, at time.Time) bool {
 		isOfCentre := by == author || by == byCentre && hasRulesOfCentre
 		return isOfCentre && at.Before(r.Issued) && isCovered(modulePath)
 	}
-	return runSteps(ctx, slices.Concat(s.removalSteps(want, committed), s.blockSteps(want, committed)))
+	if want, err = s.withoutSuperseded(ctx, want, author, r.Issued); err != nil {
+		return err
+	}
+
+	steps := slices.Concat(s.removalSteps(want, committed), s.blockSteps(want, committed))
+	if err := runSteps(ctx, steps); err != nil {
+		return err
+	}
+	return s.storeReceipt(ctx, receipt{Author: author, Issued: r.Issued, Private: r.Private})
 }
 
 // bundleAuthor returns the author of the removals and blocks that [Site.AdoptRefusals] commits. It

@@ -36,7 +36,7 @@ func (n *node) plainBundle(withPrivate ...string) plainBundle {
 
 func (n *node) takePlain(b plainBundle) {
 	n.t.Helper()
-	must(n.t, n.AdoptRefusals(n.t.Context(), b.Refusals, b.key, n.IsPrivate))
+	must(n.t, n.AdoptRefusals(n.t.Context(), b.Refusals, b.key))
 	pass(time.Second)
 }
 
@@ -91,6 +91,39 @@ func TestBundleWithoutRulesCarriesRefusals(t *testing.T) {
 			site.takePlain(plain)
 			must(t, site.take(withRules))
 			site.refuses(true, "example.com/late@v1.0.0")
+		},
+		"late bundles repeat nothing that was undone": func(t *testing.T, centre, site *node) {
+			plain, withRules := centre.plainBundle("*"), centre.bundle()
+			pass(time.Second)
+			centre.withdrawRefusals()
+			site.takePlain(centre.plainBundle())
+
+			// The newer bundle says nothing about the private module.
+			site.takePlain(plain)
+			site.refuses(false, removedPublic, blockedPublic)
+			site.refuses(true, removedPrivate)
+
+			must(t, site.take(withRules))
+			site.refuses(false, removedPublic, blockedPublic)
+		},
+		"a late bundle undoes no repeated removal": func(t *testing.T, centre, site *node) {
+			site.takePlain(centre.plainBundle())
+			centre.withdrawRefusals()
+			late := centre.plainBundle()
+			centre.remove(removedPublic)
+			site.takePlain(centre.plainBundle())
+
+			site.takePlain(late)
+			site.refuses(true, removedPublic)
+		},
+		"neither another centre nor a wrong clock supersedes it": func(t *testing.T, centre, site *node) {
+			plain, fromFuture := centre.plainBundle(), centre.plainBundle()
+			fromFuture.Refusals = rules.Refusals{Issued: time.Now().AddDate(1, 0, 0)}
+			site.takePlain(fromFuture)
+			site.takePlain(newNode(t).plainBundle())
+
+			site.takePlain(plain)
+			site.refuses(true, removedPublic, blockedPublic)
 		},
 		"newer rules undo it for good": func(t *testing.T, centre, site *node) {
 			plain := centre.plainBundle("*")

@@ -97,7 +97,8 @@ func openNode(t *testing.T, dir string, link *Link, entries ...private.Entry) *n
 	}
 	n.feeds = advisory.Open(feeds)
 	n.Centre = NewCentre(CentreConfig{Host: n, Replica: n.replica, Feeds: n.feeds, Private: n.entries})
-	n.Site = OpenSite(t.Context(), SiteConfig{Replica: n.replica, Feeds: n.feeds, Sync: n.Sync, Log: slog.New(slog.DiscardHandler)})
+	n.Site = OpenSite(t.Context(), SiteConfig{Replica: n.replica, Feeds: n.feeds, Sync: n.Sync,
+		IsPrivate: n.IsPrivate, Log: slog.New(slog.DiscardHandler)})
 	if link != nil {
 		n.Obey(*link)
 	}

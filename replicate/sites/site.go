@@ -29,6 +29,8 @@ type SiteConfig struct {
 	Feeds   *advisory.Feeds
 	Sync    func(context.Context) error // waits until this node has applied all committed entries
 	Log     *slog.Logger
+
+	IsPrivate func(modulePath string) bool // see [Host]
 }
 
 // Link connects a site with its centre. A site with a Link receives the centre's rules as they

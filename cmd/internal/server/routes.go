@@ -74,7 +74,6 @@ func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 		Databases: n.storage.databases,
 		Importer:  versions,
 		Site:      n.rules.centreRules,
-		IsPrivate: n.isPrivate,
 		Raft:      n.cluster.Raft,
 	}
 	imports := importer.NewServer(versions, bundles.Prove)

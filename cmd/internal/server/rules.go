@@ -32,8 +32,13 @@ func (n *Node) openRules() (err error) {
 		return err
 	}
 	n.rules.blocks = newBlocks(n, n.rules.recorder)
-	n.rules.centreRules = sites.OpenSite(context.Background(),
-		sites.SiteConfig{Replica: n.replica, Feeds: n.rules.feeds.Feeds, Sync: n.cluster.Raft.Sync, Log: n.log})
+	n.rules.centreRules = sites.OpenSite(context.Background(), sites.SiteConfig{
+		Replica:   n.replica,
+		Feeds:     n.rules.feeds.Feeds,
+		Sync:      n.cluster.Raft.Sync,
+		Log:       n.log,
+		IsPrivate: n.isPrivate,
+	})
 	n.rules.enforcer = policy.NewEnforcer(n.cluster.Raft, n.rules.feeds.Feeds, n.rules.centreRules, n.metrics)
 
 	n.parts.onRun(n.rules.blocks.Run, n.rules.centreRules.Run)

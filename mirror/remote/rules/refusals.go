@@ -10,3 +10,6 @@ type Refusals struct {
 	Removals []Refusal `json:"removals,omitempty"`
 	Blocks   []Refusal `json:"blocks,omitempty"`
 }
+
+// IsEmpty reports whether r refuses nothing.
+func (r Refusals) IsEmpty() bool { return len(r.Removals)+len(r.Blocks) == 0 }

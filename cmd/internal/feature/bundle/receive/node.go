@@ -87,32 +87,14 @@ func (n *node) importRules(ctx context.Context, p *part, offer bundle.RuleOffer)
 	return rulesAdopted, nil
 }
 
-// importRefusals sends the removals and blocks to the node. It skips those of a repeated bundle
-// that has a successor, because they may have been undone since.
 func (n *node) importRefusals(ctx context.Context, p *part, offer bundle.RefusalsOffer) error {
-	st, err := n.state(ctx)
-	if err != nil {
-		return err
-	}
-
-	var isRepeated, hasSuccessor bool
-	for _, imported := range st.Parts {
-		if !imported.Unsigned {
-			isRepeated = isRepeated || imported.ID == p.bundle.ID
-			hasSuccessor = hasSuccessor || imported.ID > p.bundle.ID
-		}
-	}
-	if isRepeated && hasSuccessor {
-		return nil
-	}
-
-	_, err = call(ctx, n, bundle.ImportRefusals, offer)
+	_, err := call(ctx, n, bundle.ImportRefusals, offer)
 	if !errors.As(err, new(client.NotFoundError)) {
 		return err
 	}
 
 	// The node runs 0.10.0, which can import everything else.
-	if len(offer.Refusals.Removals)+len(offer.Refusals.Blocks) > 0 {
+	if !offer.Refusals.IsEmpty() {
 		p.reportProblem(importer.Failed, "removals and malware blocks", "the node is too old for them; upgrade it")
 	}
 	return nil

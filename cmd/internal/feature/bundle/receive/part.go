@@ -154,7 +154,7 @@ func (p *part) reportUnsigned() {
 	if p.bundle.Lists(bundle.Place{Role: bundle.Rules}) {
 		all = append(all, "the rules")
 	}
-	if p.bundle.Lists(bundle.Place{Role: bundle.Refusals}) {
+	if refusals, ok := p.readRefusals(); ok && !refusals.IsEmpty() {
 		all = append(all, "the removals and malware blocks")
 	}
 
@@ -187,23 +187,31 @@ func (p *part) importRules(ctx context.Context) (err error) {
 }
 
 func (p *part) importRefusals(ctx context.Context) error {
-	place := bundle.Place{Role: bundle.Refusals}
-	if !p.bundle.Lists(place) { // a bundle of 0.10.0 or older
+	refusals, ok := p.readRefusals()
+	if !ok {
 		return nil
+	}
+
+	p.report.Removals, p.report.Blocks = len(refusals.Removals), len(refusals.Blocks)
+	return p.dest.importRefusals(ctx, p, bundle.RefusalsOffer{Key: p.Key, Refusals: refusals})
+}
+
+// readRefusals returns the removals and malware blocks of a bundle without rules, and whether it has
+// them. It reports a damaged file as a problem.
+func (p *part) readRefusals() (r rules.Refusals, ok bool) {
+	place := bundle.Place{Role: bundle.Refusals}
+	if !p.bundle.Lists(place) { // a bundle with rules, or one of 0.10.0 or older
+		return r, false
 	}
 
 	body, err := p.bundle.ReadFile(place)
+	if err == nil {
+		err = json.Unmarshal(body, &r)
+	}
 	if err != nil {
 		p.reportProblem(kindOf(err), "removals and malware blocks", err.Error())
-		return nil
 	}
-
-	offer := bundle.RefusalsOffer{Key: p.Key}
-	if err := json.Unmarshal(body, &offer.Refusals); err != nil {
-		return err
-	}
-	p.report.Removals, p.report.Blocks = len(offer.Refusals.Removals), len(offer.Refusals.Blocks)
-	return p.dest.importRefusals(ctx, p, offer)
+	return r, err == nil
 }
 
 func (p *part) importLists(ctx context.Context) error {

@@ -26,7 +26,6 @@ type Server struct {
 	Databases []*sumdb.DB
 	Importer  *fetch.Importer
 	Site      *sites.Site
-	IsPrivate func(modulePath string) bool
 	Raft      *cluster.RaftLog
 }
 
@@ -137,7 +136,7 @@ func (s *Server) Refusals(r api.Request, offer bundle.RefusalsOffer) (api.None, 
 	if err != nil {
 		return api.None{}, artifact.BadRequest("key: %v", err)
 	}
-	return api.None{}, s.Site.AdoptRefusals(r.Context(), offer.Refusals, key, s.IsPrivate)
+	return api.None{}, s.Site.AdoptRefusals(r.Context(), offer.Refusals, key)
 }
 
 // Feed imports the advisory feed in the request body. See [sites.Site.PutFeed].
