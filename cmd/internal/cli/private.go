@@ -107,7 +107,7 @@ An edge has no private entries, so run the command at its primary mirror.
 	}
 	cmd.Flags().Bool("offline", false, "the node serves stored modules only")
 	cmd.Flags().Var(&entries, "private",
-		"the `patterns` of private modules, in place of the entries of the configuration file")
+		"`patterns` of private modules, in addition to the entries of the configuration file")
 	return cmd
 }
 
