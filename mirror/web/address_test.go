@@ -27,7 +27,8 @@ func TestBelowPrefix(t *testing.T) {
 		r.Out.Header.Set("X-Forwarded-Prefix", "/goproxy")
 		r.Out.Header.Set("X-Forwarded-Host", r.In.Host)
 	}})
-	others := []string{"/status", "/metrics", "/readyz", "/manual/", "/modules/", "/search", "/admin/"} // routes outside this package
+	// These routes are outside this package.
+	others := []string{"/status", "/metrics", "/readyz", "/manual/", "/modules/", "/search", "/admin/", "/requests"}
 	seen := map[string]bool{}
 	for todo := []string{"/goproxy/"}; len(todo) > 0; todo = todo[1:] {
 		path := todo[0]
