@@ -1,7 +1,9 @@
 package e2e
 
 import (
+	"fmt"
 	"net/http"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -51,4 +53,36 @@ func TestRestrictionFailsWhileAMemberLacksIt(t *testing.T) {
 	s.WantStatus(down.Process, "/example.com/bad/@v/v1.0.0.zip", http.StatusForbidden)
 	s.WantStatus(down.Process, "/example.com/denied/@v/v1.0.0.zip", http.StatusForbidden)
 	s.MustRun(command("token revoke ci")...)
+}
+
+func TestImportFailsWhileAMemberLacksItsRemoval(t *testing.T) {
+	t.Parallel()
+	s := harness.NewCompany(t, 3)
+	s.Start() // the exporter
+	atCentre := func(args ...string) string { return s.MustRun(append(args, "--data-dir", s.Data)...) }
+	key := "--exporter-key=" + s.Write("exporter.key", atCentre("signing-key"))
+
+	s.Source = []string{"--offline", "--sumdb", s.DB.Key()}
+	s.StartNodes()
+	s.WaitVoters(3)
+	lead := s.WaitLeader()
+	down := s.Nodes[(slices.Index(s.Nodes, lead)+1)%3]
+	s.WaitView(lead, "the newest feature level", func(v cluster.View) bool { return v.Level.Now == catalog.NewestLevel })
+	s.MustStop(down.Process)
+
+	transfer := func(flags ...string) (importArgs []string) {
+		file := filepath.Join(t.TempDir(), "bundle.tar")
+		atCentre(append([]string{"export", file, "--all", "--platform", "none"}, flags...)...)
+		return s.ArgsFor(lead, "import", file, key)
+	}
+	for i, flags := range [][]string{nil, {"--with-rules"}} {
+		atCentre("remove", fmt.Sprintf("example.com/bad@v1.0.%d", i), "--reason", "secret")
+		out, code := s.RunWithExitCode(transfer(flags...)...)
+		if code != 1 {
+			t.Errorf("import of an export with %q: got exit code %d, want 1:\n%s", flags, code, out)
+		}
+		s.WantContains(out, "node "+down.Name, "the change is committed, but not yet in force")
+
+		s.MustRun(transfer(flags...)...) // this bundle changes nothing
+	}
 }

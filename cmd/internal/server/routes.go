@@ -75,6 +75,7 @@ func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 		Importer:  versions,
 		Site:      n.rules.centreRules,
 		Raft:      n.cluster.Raft,
+		Confirm:   n.cluster.Confirm,
 	}
 	imports := importer.NewServer(versions, bundles.Prove)
 

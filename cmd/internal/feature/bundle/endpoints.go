@@ -31,7 +31,7 @@ var (
 	ImportTiles    = api.Post[TileOffer, TileAnswer]("/v1/import/tiles", api.ClusterToken, 8<<20)
 	ImportList     = api.Post[Listing, api.None]("/v1/import/list", api.ClusterToken, 32<<20)
 	ImportRules    = api.Post[RuleOffer, RuleAnswer]("/v1/import/rules", api.ClusterToken, 2*rules.MaxBody)
-	ImportRefusals = api.Post[RefusalsOffer, api.None]("/v1/import/refusals", api.ClusterToken, 2*rules.MaxBody)
+	ImportRefusals = api.Post[RefusalsOffer, api.Confirmation]("/v1/import/refusals", api.ClusterToken, 2*rules.MaxBody)
 	ImportFeed     = api.Post[FeedQuery, api.None]("/v1/import/feed", api.ClusterToken, 0) // the body is the feed
 )
 
@@ -150,4 +150,6 @@ type RuleOffer struct {
 type RuleAnswer struct {
 	// Older is true if the offered rules were ignored because the mirror already has newer ones.
 	Older bool `json:"older"`
+
+	api.Confirmation
 }

@@ -67,6 +67,7 @@ func (n *node) importList(ctx context.Context, l bundle.Listing) error {
 // that is unreachable now catches up at that time.
 func (n *node) importRules(ctx context.Context, p *part, offer bundle.RuleOffer) (string, error) {
 	a, err := call(ctx, n, bundle.ImportRules, offer)
+	p.reportLagging(a.Confirmation)
 	switch {
 	case err != nil:
 		return "", err
@@ -88,7 +89,8 @@ func (n *node) importRules(ctx context.Context, p *part, offer bundle.RuleOffer)
 }
 
 func (n *node) importRefusals(ctx context.Context, p *part, offer bundle.RefusalsOffer) error {
-	_, err := call(ctx, n, bundle.ImportRefusals, offer)
+	confirmation, err := call(ctx, n, bundle.ImportRefusals, offer)
+	p.reportLagging(confirmation)
 	if !errors.As(err, new(client.NotFoundError)) {
 		return err
 	}

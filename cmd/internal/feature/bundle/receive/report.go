@@ -19,11 +19,13 @@ import (
 const (
 	Gap      importer.Kind = "gap"      // an earlier bundle, a part or a tile is missing
 	Unsigned importer.Kind = "unsigned" // files were skipped because no exporter key was given
+	Lagging  importer.Kind = "lagging"  // a node has not applied the rules or removals
 )
 
 var advice = map[importer.Kind]string{
 	Gap:                 "see the reasons above",
 	Unsigned:            "run the same command with the --exporter-key that modmirror export printed",
+	Lagging:             "the change is committed, but not yet in force on all nodes; see modmirror cluster status",
 	importer.Differs:    "stored content never changes; publish the other content as a new version",
 	importer.Incomplete: "copy the bundle again, and run the same command",
 	importer.Invalid:    "the bundle is damaged or altered; copy it again, or make a new one",

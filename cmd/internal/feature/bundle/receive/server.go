@@ -27,6 +27,7 @@ type Server struct {
 	Importer  *fetch.Importer
 	Site      *sites.Site
 	Raft      *cluster.RaftLog
+	Confirm   func(context.Context) []cluster.Unconfirmed
 }
 
 // State returns the size of each checksum database's tree, and the bundle parts imported so far. It
@@ -123,20 +124,20 @@ func (s *Server) Rules(r api.Request, offer bundle.RuleOffer) (bundle.RuleAnswer
 		return bundle.RuleAnswer{}, artifact.BadRequest("key: %v", err)
 	}
 
-	err = s.Site.Adopt(r.Context(), offer.Signed, offer.Body, key)
+	c, err := s.confirmed(r.Context(), func() error { return s.Site.Adopt(r.Context(), offer.Signed, offer.Body, key) })
 	if errors.Is(err, sites.ErrOlder) {
 		return bundle.RuleAnswer{Older: true}, nil
 	}
-	return bundle.RuleAnswer{}, err
+	return bundle.RuleAnswer{Confirmation: c}, err
 }
 
 // Refusals applies the removals and malware blocks from a bundle. See [sites.Site.AdoptRefusals].
-func (s *Server) Refusals(r api.Request, offer bundle.RefusalsOffer) (api.None, error) {
+func (s *Server) Refusals(r api.Request, offer bundle.RefusalsOffer) (api.Confirmation, error) {
 	key, err := note.NewVerifier(offer.Key)
 	if err != nil {
-		return api.None{}, artifact.BadRequest("key: %v", err)
+		return api.Confirmation{}, artifact.BadRequest("key: %v", err)
 	}
-	return api.None{}, s.Site.AdoptRefusals(r.Context(), offer.Refusals, key)
+	return s.confirmed(r.Context(), func() error { return s.Site.AdoptRefusals(r.Context(), offer.Refusals, key) })
 }
 
 // Feed imports the advisory feed in the request body. See [sites.Site.PutFeed].
