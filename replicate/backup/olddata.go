@@ -14,6 +14,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk"
 	"modmirror/mirror/base/printable"
+	"modmirror/mirror/guard/ledger"
 	"modmirror/replicate/catalog"
 	"modmirror/replicate/history"
 )
@@ -28,10 +29,13 @@ import (
 type Repeated struct {
 	history.Changes
 	SigningKey bool `json:"signingKey,omitempty"` // the key that signs for sites
-	// Entry is the last Raft entry of the old data. It is set only if other nodes may have later ones.
+	// Entry and Term identify the last Raft entry of the old data. They are set only if other nodes
+	// may have later ones.
 	Entry uint64 `json:"entry,omitzero"`
+	Term  uint64 `json:"term,omitzero"`
 
-	isComplete bool // the old data continues the backup, and all its rules were readable
+	cluster    string // the id of the old data's cluster
+	isComplete bool   // the old data continues the backup, and all its rules were readable
 	commands   []catalog.Command
 }
 
@@ -84,11 +88,12 @@ func (r *restore) findRestrictions(ctx context.Context, c *checkedCatalog, now t
 		return nil
 	}
 
-	ours, err := history.Read(ctx, c.Reader, now)
+	asOf := r.lastChangeOfOldData(ctx, now)
+	ours, err := history.Read(ctx, c.Reader, asOf)
 	if err != nil {
 		return err
 	}
-	theirs, err := history.Read(ctx, r.old.Reader, now)
+	theirs, err := history.Read(ctx, r.old.Reader, asOf)
 	r.noteUnread("some of its tokens and rules", err)
 	if !theirs.IsRelated(ours) || ours.DescendsFrom(theirs) {
 		return ctx.Err()
@@ -96,21 +101,29 @@ func (r *restore) findRestrictions(ctx context.Context, c *checkedCatalog, now t
 
 	isSameCluster := theirs.Cluster == ours.Cluster
 	continues := isSameCluster && theirs.Index >= ours.Index
-	rep := &Repeated{isComplete: continues && len(r.report.OldUnread) == 0}
+	rep := &Repeated{cluster: theirs.Cluster, isComplete: continues && len(r.report.OldUnread) == 0}
 	r.report.Repeated = rep
 	if r.oldHasPeers {
-		rep.Entry = theirs.Index
+		r.noteUnread("its last entry", r.old.Read(ctx, func(tx catalog.Tx) error {
+			rep.Entry, rep.Term = tx.Applied()
+			return nil
+		}))
 	}
 	if isSameCluster && !continues {
 		return ctx.Err() // the differences are later changes of the backup, such as an undone removal
 	}
 
 	// A token can also end without a revocation, as when its owner has too many.
-	for hash := range ours.Tokens {
-		if _, isValid := theirs.Tokens[hash]; !isValid && rep.isComplete {
+	err = c.EachToken(ctx, func(t catalog.Token) {
+		hash := history.HashText(t.Hash)
+		if _, isValid := theirs.Tokens[hash]; !isValid && rep.isComplete && !t.Expired(now) {
 			theirs.Revoked[hash] = true
 		}
+	})
+	if err != nil {
+		return err
 	}
+
 	theirs.Removals = slices.DeleteFunc(theirs.Removals, func(r artifact.Removal) bool {
 		return catalog.CheckRemoval(r) != nil // a damaged row
 	})
@@ -121,8 +134,25 @@ func (r *restore) findRestrictions(ctx context.Context, c *checkedCatalog, now t
 
 	rep.Changes = history.Lacks(ours, theirs)
 	rep.Tokens, rep.Uploads = nil, nil // these are not repeated
+
+	// After a leader's clock was ahead, the catalog's time stands still, and orders no policies.
+	isNextPolicy := theirs.Policy.Version > ours.Policy.Version && theirs.Policy.Time.Equal(ours.Policy.Time)
+	if isNextPolicy && theirs.Policy.Text != ours.Policy.Text {
+		rep.Rules.Policy, rep.Policy = theirs.Policy, theirs.Policy.Version
+	}
+
 	rep.commands = rep.Rules.Commands(oldDataActor, now, ours.Policy.Version)
 	return errors.Join(r.findSigningKey(ctx, c, now), ctx.Err())
+}
+
+// lastChangeOfOldData returns the time of its last audit entry, but at most now. Tokens are compared
+// as of then, because a clock that is ahead would let a revoked one pass as expired.
+func (r *restore) lastChangeOfOldData(ctx context.Context, now time.Time) time.Time {
+	last, _ := r.old.LastAudit(ctx, catalog.AuditFilter{}) // if that is damaged, all tokens are compared
+	if last.Time.After(now) {
+		return now
+	}
+	return last.Time
 }
 
 // findSigningKey takes over a later signing key, which the sites trust by now. The backup's key may
@@ -142,7 +172,7 @@ func (r *restore) findSigningKey(ctx context.Context, c *checkedCatalog, now tim
 		return nil
 	}
 
-	if rep := r.report.Repeated; theirs != ours && theirChange.Time.After(ourChange.Time) {
+	if rep := r.report.Repeated; theirs != ours && (rep.isComplete || theirChange.Time.After(ourChange.Time)) {
 		rep.SigningKey = true
 		rep.commands = append(rep.commands,
 			catalog.SigningKeyCommand{SigningKey: theirs, Replaces: ours.Verifier, Time: now, By: oldDataActor})
@@ -163,11 +193,43 @@ func (r *restore) repeatRestrictions(path string, now time.Time) error {
 }
 
 // keepLedger copies the download history of the old data, which no backup has.
-func (r *restore) keepLedger() error {
+func (r *restore) keepLedger(ctx context.Context) error {
 	if r.report.Replaced == "" {
 		return nil
 	}
+	if err := r.copyLedger(); err != nil {
+		return err
+	}
 
+	rep := r.report.Repeated
+	if rep == nil || !rep.isComplete || len(r.report.OldUnread) > 0 {
+		return nil // queries will warn of lost history
+	}
+	nodes, err := r.allOldNodes(ctx)
+	if err != nil {
+		r.noteUnread("its nodes", err)
+		return nil
+	}
+	return ledger.AddFormerCluster(filepath.Join(r.Dir, ledgerDir), rep.cluster, nodes)
+}
+
+// allOldNodes returns the ids of the members of the old cluster, including those that it has removed.
+func (r *restore) allOldNodes(ctx context.Context) ([]string, error) {
+	departed, departedErr := r.old.Departed(ctx)
+	ancestors, ancestorsErr := r.old.Ancestors(ctx)
+	ids := slices.DeleteFunc(departed, func(id string) bool { return slices.Contains(ancestors, id) })
+
+	membersErr := r.old.Read(ctx, func(tx catalog.Tx) error {
+		members, _ := tx.Members()
+		for _, m := range members.Servers {
+			ids = append(ids, string(m.ID))
+		}
+		return nil
+	})
+	return ids, errors.Join(departedErr, ancestorsErr, membersErr)
+}
+
+func (r *restore) copyLedger() error {
 	from := filepath.Join(r.report.Replaced, ledgerDir)
 	return fs.WalkDir(os.DirFS(from), ".", func(name string, entry fs.DirEntry, err error) error {
 		var data []byte
@@ -195,12 +257,15 @@ func (r RestoreReport) keepsRemoved(version string) bool {
 }
 
 func (r RestoreReport) printOldData(w io.Writer) {
+	// The restored node is the only member of its cluster, so its reset needs --force.
+	const restoreElsewhere = "restore there instead, and run modmirror cluster reset --keep-blobs --force here"
+
 	for _, part := range r.OldUnread {
 		fmt.Fprintf(w, "! the old data cannot be read completely: %s\n", part)
 	}
 	if len(r.OldUnread) > 0 {
-		fmt.Fprintln(w, "  if another node has intact data, restore there instead; "+
-			"otherwise check the later revocations, removals and policy changes")
+		fmt.Fprintln(w, "  if another node has intact data, "+restoreElsewhere)
+		fmt.Fprintln(w, "  otherwise check the later revocations, removals and policy changes")
 	}
 
 	rep := r.Repeated
@@ -222,7 +287,8 @@ func (r RestoreReport) printOldData(w io.Writer) {
 		fmt.Fprintln(w, "a token that was rotated or lost permissions is revoked too: give its job a new one")
 	}
 	if rep.Entry > 0 {
-		fmt.Fprintf(w, "the old data ends at index %d; if modmirror cluster recover --show has a later entry "+
-			"on another node, restore there instead\n", rep.Entry)
+		fmt.Fprintf(w, "! the old data ends at term %d, index %d. Before you reset another node, "+
+			"run modmirror cluster recover --show there\n", rep.Term, rep.Entry)
+		fmt.Fprintln(w, "  if its last entry is later, it may have more revocations and removals: "+restoreElsewhere)
 	}
 }

@@ -149,6 +149,38 @@ func TestRestoreRepeatsRestrictionsOfOldData(t *testing.T) {
 	})
 }
 
+// A leader's clock was ahead, so both policies get the same time. The restore's clock is ahead too.
+func TestWrongClockHidesNoChangeOfOldData(t *testing.T) {
+	withContinuous(t, func(t *testing.T, v vault) {
+		const year = 365 * 24 * time.Hour
+		ctx, now := t.Context(), time.Now()
+		token := catalog.Token{Name: "leaked", Read: []string{"*"}, Created: now, Expires: now.Add(year / 2), By: "root"}
+		token.NewSecret()
+		ahead := catalog.ClockCommand{At: now.Add(time.Hour).UnixMicro()}
+		must(t, catalog.Repeat(catalog.Path(v.s.dir), []catalog.Command{ahead}, now, time.Time{}))
+		withNode(t, v.s.dir, func(n *replicate.Node) {
+			must(t, n.Tokens.AddToken(ctx, token))
+			must(t, n.Policies.Apply(ctx, catalog.PolicyCommand{Version: 1, By: "root", Text: "rules: []\n"}))
+		})
+		o := v.s.restoreOptions(v.s.backupTo("backup"), v.s.dir)
+		o.Replace = true
+
+		withNode(t, v.s.dir, func(n *replicate.Node) {
+			must(t, n.Policies.Apply(ctx, catalog.PolicyCommand{Version: 2, By: "root", Text: "contact: a\n"}))
+			must(t, n.Tokens.RevokeToken(ctx, token.ID(), "root"))
+		})
+		time.Sleep(year)
+		v.says(o, "token revoked: leaked", "kept from the old data: policy 2")
+
+		c, err := OpenCatalog(v.s.dir)
+		must(t, err)
+		defer c.Close()
+		if tokens, err := c.Tokens(ctx); err != nil || len(tokens) > 0 {
+			t.Errorf("the restored catalog has the tokens %+v, %v; want none", tokens, err)
+		}
+	})
+}
+
 func TestRestoreKeepsLedgerOfOldData(t *testing.T) {
 	m := newRestrictedMirror(t)
 	rows := filepath.Join(m.s.dir, ledgerDir, "edge-61", "rows")

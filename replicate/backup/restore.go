@@ -186,7 +186,7 @@ func (r *restore) keepLater(ctx context.Context, src restoreSource, work string,
 			return err
 		}
 	}
-	return errors.Join(r.repeatRestrictions(path, now), r.keepLedger())
+	return errors.Join(r.repeatRestrictions(path, now), r.keepLedger(ctx))
 }
 
 func (r *restore) listOldNodes(ctx context.Context, c *checkedCatalog) error {

@@ -84,6 +84,8 @@ const UnknownClient = "(unknown)"
 type Coverage struct {
 	// Nodes are the ids of this node, and of those whose rows it has taken over.
 	Nodes []string `json:"nodes,omitempty"`
+	// FormerClusters is set on a node that was restored over its old data; see [Covered].
+	FormerClusters FormerClusters `json:"formerClusters,omitempty"`
 	// LostUntil is the time up to which downloaded versions may be missing altogether.
 	LostUntil time.Time `json:"lostUntil,omitzero"`
 }
@@ -94,7 +96,7 @@ func (l *Ledger) Coverage(ctx context.Context) (Coverage, error) {
 		return Coverage{}, err
 	}
 
-	c := Coverage{Nodes: l.coveredNodes()}
+	c := Coverage{Nodes: l.coveredNodes(), FormerClusters: readFormerClusters(l.config.Dir)}
 	for _, part := range l.allLedgers() {
 		if lost := part.fetched.lostUntil(); lost > seconds(c.LostUntil) {
 			c.LostUntil = timeOf(lost).Add(time.Second - 1) // rows have whole seconds
