@@ -45,13 +45,12 @@ func pagesIn(t *testing.T, dirs ...string) (all []string) {
 	return all
 }
 
-// The README is the manual's only table of contents. It leaves out the steps for old releases, which
-// the upgrade guide links to.
+// The README is the manual's only table of contents.
 func TestReadmeListsPages(t *testing.T) {
 	_, table, _ := strings.Cut(harness.ReadDoc(t, "../README.md"), "\n## Manual\n")
 	for _, page := range pagesIn(t, "docs") {
 		name := filepath.Base(page)
-		if name != "upgrade-older.md" && !strings.Contains(table, "](docs/"+name+")") {
+		if !strings.Contains(table, "](docs/"+name+")") {
 			t.Errorf("the table in README.md has no link to docs/%s", name)
 		}
 	}

@@ -143,22 +143,14 @@ func browse(target string) *httptest.ResponseRecorder {
 	return w
 }
 
-// The menu has each page once, in groups, from the tutorial to the reference. The steps for old
-// releases are reached from the upgrade guide instead.
+// The menu has each page once, in groups, from the tutorial to the reference.
 func TestMenu(t *testing.T) {
 	t.Parallel()
 	_, nav, _ := strings.Cut(browse("/manual/").Body.String(), `<nav aria-label="Manual">`)
 	for _, p := range pages() {
-		want := 1
-		if p.Name == "upgrade-older" {
-			want = 0
+		if n := strings.Count(nav, `href="/go/manual/`+p.Name+`"`); n != 1 {
+			t.Errorf("the menu has %s %d times, want once; see the table in README.md", p.file, n)
 		}
-		if n := strings.Count(nav, `href="/go/manual/`+p.Name+`"`); n != want {
-			t.Errorf("the menu has %s %d times, want %d; see the table in README.md", p.file, n, want)
-		}
-	}
-	if !strings.Contains(browse("/manual/upgrade").Body.String(), `href="./upgrade-older"`) {
-		t.Error("the upgrade guide has no link to the steps for old releases")
 	}
 
 	if !regexp.MustCompile(`(?s)<h2>\w.*/tutorial".*<h2>\w.*/install".*<h2>\w.*/reference"`).MatchString(nav) {
