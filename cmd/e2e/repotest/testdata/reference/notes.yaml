@@ -113,7 +113,8 @@ settings:
     after this wait. To fail over sooner, lower it.
   fetch-timeout: If the checksum database does not know the version yet, the node waits for up to 80% of this time. It starts anew while a git clone is arriving.
   audit-keep: >-
-    The newest 1,000 entries never expire. In an export without filters, a gap in the numbers means that entries have expired or exceeded a
+    The newest 1,000 entries since the last restore or recovery never expire. In an export without filters, a gap in the numbers means
+    a restore or a recovery, or that entries have expired or exceeded a
     [size limit](#fixed-limits).
   async-commit: >-
     Verification, permissions, the policy and removals apply as always. Requests still wait for a commit if they are for a private version,
