@@ -19,8 +19,9 @@ func TestVersionWithMissingLFSObjectStaysListed(t *testing.T) {
 	p := s.start("")
 
 	s.WantStatus(p, path+"v1.0.0.zip", http.StatusOK)
-	s.WantResponse(p, path+"v1.1.0.info", http.StatusBadGateway, "Git LFS")
+	s.WantResponse(p, path+"v1.1.0.info", http.StatusBadGateway, "git lfs push")
 	s.WantResponse(p, path+"list", http.StatusOK, "v1.1.0")
+	s.WantResponse(p, "/metrics", http.StatusOK, `reason="failed"} 0`)
 
 	s.host.LFS.Add(late)
 	s.WantStatus(p, path+"v1.1.0.zip", http.StatusOK)

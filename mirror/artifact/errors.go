@@ -144,6 +144,10 @@ var ErrWithheld = fmt.Errorf("not served by this mirror: %w", ErrPolicy)
 // It matches [ErrWithheld], because the source works and no retry helps.
 var ErrInvalidMod error = &classError{text: "invalid go.mod", class: ErrWithheld}
 
+// ErrBadVersion means that the source works, but that this mirror can make no zip of one of its
+// versions. Unlike [ErrNoZip], that is not recorded. It matches [ErrMalformed].
+var ErrBadVersion error = &classError{text: ErrMalformed.Error(), class: ErrMalformed}
+
 // ErrAbsentElsewhere means that a private module path redirects to another repository, which lacks
 // the module or version. It matches [fs.ErrNotExist].
 var ErrAbsentElsewhere = NotExist("the path leads to another repository, which has no such module or version")

@@ -142,7 +142,8 @@ func (s *Sources) observe(ctx context.Context, path string, err error) error {
 	}
 
 	switch {
-	case err == nil || artifact.IsAbsent(err) || errors.Is(ctx.Err(), context.Canceled):
+	case err == nil, artifact.IsAbsent(err), errors.Is(err, artifact.ErrBadVersion),
+		errors.Is(ctx.Err(), context.Canceled):
 		return err // the source is not at fault
 	case s.CallerRetries && retry.IsIsolated(err):
 		return err // raise an alarm only if the retry fails too

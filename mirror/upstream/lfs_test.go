@@ -272,8 +272,12 @@ func TestVersionWithoutItsLFSContentFailsUntilTheEntryKeepsPointers(t *testing.T
 			r.LFS.Add(content)
 			r.release(map[string]string{"a.bin": tt.pointer})
 
-			if err := r.wantFailure(r.open(), tt.want, "`lfs: pointers`"); retry.Of(err) != nil {
+			err := r.wantFailure(r.open(), tt.want, "`lfs: pointers`")
+			if retry.Of(err) != nil {
 				t.Errorf("the error is retried: %v", err)
+			}
+			if blamesSource := !errors.Is(err, artifact.ErrBadVersion); blamesSource != tt.isLocal {
+				t.Errorf("the source counts as failing = %t, want %t: %v", blamesSource, tt.isLocal, err)
 			}
 
 			r.entry.KeepPointers = true

@@ -71,7 +71,10 @@ func lfsError(err error, plan lfsPlan) error {
 		return failed("", artifact.ErrUnavailable)
 	}
 
-	// This must not count as an outage, or lists would omit the version for as long as it fails.
+	// The rest must not count as an outage, or lists would omit the version for as long as it fails.
+	if errors.Is(err, artifact.ErrBadVersion) {
+		return failed(plan.advice(), artifact.ErrBadVersion)
+	}
 	return failed(plan.advice(), artifact.ErrMalformed)
 }
 

@@ -180,7 +180,7 @@ func (m *mod) noZipError(version, format string, args ...any) error {
 // not match [artifact.ErrNoZip], because the go command may still be able to zip the version.
 func (m *mod) limitError(format string, args ...any) error {
 	return answeredError{fmt.Errorf("this mirror makes no zip of this version of %s: %s; use another version: %w",
-		m.path, fmt.Sprintf(format, args...), artifact.ErrMalformed)}
+		m.path, fmt.Sprintf(format, args...), artifact.ErrBadVersion)}
 }
 
 // write writes a zip of the named files, with the same content as modzip.Create. It uses a faster

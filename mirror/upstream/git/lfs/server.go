@@ -13,6 +13,7 @@ import (
 	"strings"
 	"time"
 
+	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/retry"
 	"modmirror/mirror/base/stall"
 )
@@ -66,13 +67,18 @@ func (e *statusError) Error() string {
 	return text + ": " + e.message
 }
 
+// statusOf returns the status that a server has reported in err, or 0.
+func statusOf(err error) int {
+	if e, ok := errors.AsType[*statusError](err); ok {
+		return e.status
+	}
+	return 0
+}
+
 // mayHaveExpired reports whether err has a status with which servers reject an expired link.
 func mayHaveExpired(err error) bool {
-	e, ok := errors.AsType[*statusError](err)
-	if !ok {
-		return false
-	}
-	return e.status == http.StatusBadRequest || e.status == http.StatusUnauthorized || e.status == http.StatusForbidden
+	status := statusOf(err)
+	return status == http.StatusBadRequest || status == http.StatusUnauthorized || status == http.StatusForbidden
 }
 
 // batchRequest and batchResponse are the messages of the batch API.
@@ -133,8 +139,19 @@ func (s *Server) links(ctx context.Context, objects []Object) (map[string]Link, 
 	return links, nil
 }
 
-// objectError adds an object's name to err, in the length that "git lfs ls-files" prints.
-func objectError(oid string, err error) error { return fmt.Errorf("object %.10q: %w", oid, err) }
+// objectError adds an object's name to err, in the length that "git lfs ls-files" prints. The result
+// matches [artifact.ErrBadVersion] if the server works, but has no object that fits the pointer.
+func objectError(oid string, err error) error {
+	err = fmt.Errorf("object %.10q: %w", oid, err)
+
+	switch status := statusOf(err); {
+	case status == http.StatusNotFound, status == http.StatusGone:
+		return artifact.WithText(artifact.ErrBadVersion, err.Error()+"; its author can run `git lfs push --all origin`")
+	case status == http.StatusUnprocessableEntity, errors.Is(err, errOtherContent):
+		return artifact.WithText(artifact.ErrBadVersion, err.Error())
+	}
+	return err
+}
 
 // transportError returns the error for a request that got no complete response.
 func transportError(host string, err error) error {
