@@ -20,6 +20,7 @@ import (
 	"modmirror/cmd/internal/config"
 	"modmirror/cmd/internal/config/runfile"
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/modquery"
 	"modmirror/mirror/auth/private"
 	"modmirror/mirror/base/egress"
 	"modmirror/mirror/base/printable"
@@ -203,12 +204,12 @@ func checkPrivateSource(ctx context.Context, entry *private.Entry, source *upstr
 	if tags != nil {
 		tagsErr = tags.report(ctx, source, path, row)
 	}
-	latest, err := checkLatest(ctx, source, path, len(versions) > 0, row)
+	latest, err := checkLatest(ctx, source, path, versions, row)
 	if err := cmp.Or(err, tagsErr); err != nil {
 		return err
 	}
 
-	if tags != nil && latest != "" {
+	if tags != nil {
 		mv := module.Version{Path: path, Version: latest}
 		if err := source.Fetch(ctx, mv, artifact.Zip, nil, func(io.Reader, int64, string) error { return nil }); err != nil {
 			return fmt.Errorf("clients cannot get %s, unless it is stored: %w", mv, err)
@@ -219,12 +220,13 @@ func checkPrivateSource(ctx context.Context, entry *private.Entry, source *upstr
 	return nil
 }
 
-// checkLatest prints and returns the latest version of the module at path, if there is one, and
-// checks its go.mod.
-func checkLatest(ctx context.Context, source *upstream.Private, path string, hasVersions bool, row rowFunc) (string, error) {
+// findLatest prints and returns the latest version of the module at path.
+func findLatest(ctx context.Context, source *upstream.Private, path string, listed []string, row rowFunc) (string, error) {
 	b, err := source.Latest(ctx, path)
-	if artifact.IsAbsent(err) && hasVersions { // a proxy backed by a directory has no @latest
-		return "", nil
+	if artifact.IsAbsent(err) && len(listed) > 0 { // a proxy backed by a directory has no @latest
+		newest := modquery.Newest(path, listed).Version
+		row("latest", "%s", newest)
+		return newest, nil
 	}
 	if err != nil {
 		return "", explainSource(path, err)
@@ -235,8 +237,17 @@ func checkLatest(ctx context.Context, source *upstream.Private, path string, has
 		return "", err
 	}
 	row("latest", "%s of %s", latest.Version, latest.Time.Format(time.DateOnly))
+	return latest.Version, nil
+}
 
-	mv := module.Version{Path: path, Version: latest.Version}
+// checkLatest prints and returns the latest version of the module at path, and checks its go.mod.
+func checkLatest(ctx context.Context, source *upstream.Private, path string, listed []string, row rowFunc) (string, error) {
+	latest, err := findLatest(ctx, source, path, listed, row)
+	if err != nil {
+		return "", err
+	}
+
+	mv := module.Version{Path: path, Version: latest}
 	var goMod []byte
 	err = source.Fetch(ctx, mv, artifact.Mod, nil,
 		func(body io.Reader, _ int64, _ string) error {
@@ -255,7 +266,7 @@ func checkLatest(ctx context.Context, source *upstream.Private, path string, has
 			"If the source has another module's code, correct the entry before a client requests it: "+
 			"a version is stored permanently. If it is a fork, clients can use it in a replace directive", mv, declared)
 	}
-	return latest.Version, nil
+	return latest, nil
 }
 
 // checkOldProxy prints whether the old proxy has the module. With a wrong URL, it responds with 404

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/fstest"
 
 	"golang.org/x/mod/module"
 
@@ -58,12 +59,24 @@ func TestPrivateCheckPassesOnlyIfClientsGetTheModule(t *testing.T) {
 		http.Redirect(w, r, "https://"+h.Addr+r.URL.Path, http.StatusMovedPermanently)
 	}
 
+	// A proxy in a directory has no @latest.
+	proxyDir := t.TempDir()
+	if err := os.CopyFS(proxyDir, fstest.MapFS{
+		model + "/@v/list":       {Data: []byte("v1.1.0\nv1.0.0\n")},
+		model + "/@v/v1.0.0.mod": {Data: []byte(goMod(model)["go.mod"])},
+		model + "/@v/v1.1.0.mod": {Data: []byte(goMod(lib)["go.mod"])},
+	}); err != nil {
+		t.Fatal(err)
+	}
+
 	const allClear = "clients can get the module"
 	plain, project := entry("git.test/*/*", "{path}", ""), entry("git.test/acme/shop/*", "acme/shop/_git/{name}", "")
 	for name, tt := range map[string]struct{ path, settings, says, fails string }{
 		"offline node": {path: lib, settings: plain + "offline: true\n", fails: "--offline"},
 		"code of another host": {path: "git2.test/acme/lib", settings: entry("*.test/*/*", "{path}", ""),
 			fails: `declares the module "` + lib},
+		"other code in a directory": {path: model, settings: "- {match: git.test, upstream: 'file://" + proxyDir + "'}\n",
+			says: "latest      v1.1.0\n", fails: `declares the module "` + lib},
 		"old proxy that redirects": {path: lib, settings: entry("git.test/*/*", "{path}", oldProxy(redirect)),
 			fails: "download mode sync"},
 		"old proxy that responds itself": {path: lib, settings: entry("git.test/*/*", "{path}", oldProxy(http.NotFound)),
@@ -71,6 +84,8 @@ func TestPrivateCheckPassesOnlyIfClientsGetTheModule(t *testing.T) {
 		"LFS files without their content": {path: model, settings: plain, says: pointerSum, fails: "`lfs: pointers`"},
 		"LFS pointers":                    {path: model, settings: entry("git.test/*/*", "{path}", ", lfs: pointers"), says: allClear},
 		"Azure's path with _git":          {path: azure, settings: project, fails: "`match: git.test/acme/shop/_git/*`"},
+		"Azure's URL for ssh": {path: azure, settings: entry("git.test/acme/shop/*", "v3/acme/shop/{name}", ""),
+			fails: "`match: git.test/acme/shop/_git/*`"},
 		"Azure's path with its own entry": {path: azure, says: allClear,
 			settings: project + entry("git.test/acme/shop/_git/*", "acme/shop/_git/{name}", "")},
 	} {

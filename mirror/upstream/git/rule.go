@@ -156,7 +156,8 @@ func (r Rule) places(modulePath string) ([]Place, error) {
 	}
 
 	// Azure DevOps has two paths for a repository, and {name} would take the "_git" of one for its name.
-	if r.hasName() && elems[minDepth-1] == "_git" && strings.Contains(r.template, "/_git/") {
+	isAzure := strings.Contains(r.template, "/_git/") || strings.Contains(r.template, "/v3/") // over https or ssh
+	if isAzure && r.hasName() && elems[minDepth-1] == "_git" {
 		return nil, notFound("%s leads to no repository; the operator must copy the private entry, "+
 			"and write `match: %s/_git/*` in the copy", modulePath, path.Dir(r.match))
 	}
