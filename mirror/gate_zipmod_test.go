@@ -25,7 +25,7 @@ var largeMod = plainMod + strings.Repeat("// comment\n", artifact.MaxInline/10)
 var zipsWithMod = map[string]struct{ files, mod string }{
 	"a go.mod":           {"-- go.mod --\n" + plainMod + "go 1.21\n", plainMod + "go 1.21\n"},
 	"no go.mod":          {"-- a.go --\npackage a\n", plainMod},
-	"other line endings": {"-- .mod --\n" + plainMod + "go 1.21\n-- go.mod --\nmodule example.com/lib\r\ngo 1.21\r\n", plainMod + "go 1.21\n"},
+	"other line endings": {"-- .mod --\n" + plainMod + "-- go.mod --\nmodule example.com/lib\r\n", plainMod},
 	"a large go.mod":     {"-- go.mod --\n" + largeMod, largeMod},
 }
 

@@ -72,7 +72,8 @@ func TestOutageHidesNoCommitThatWasLatest(t *testing.T) {
 }
 
 func TestListStoresWhatTheGoCommandReads(t *testing.T) {
-	fromGit, err := private.New(private.Entry{Match: "example.com/lib", Served: true, Anyone: true, Kind: private.FromGit})
+	entry := private.Entry{Match: "example.com/lib", Served: true, Anyone: true, Kind: private.FromGit}
+	fromGit, err := private.New(entry)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -82,10 +83,12 @@ func TestListStoresWhatTheGoCommandReads(t *testing.T) {
 		prepare func(*ruled)
 		want    string // the versions whose go.mod is stored afterwards
 	}{
-		"the latest version":            {prepare: func(*ruled) {}, want: "v1.0.0 v1.1.0"},
-		"no pre-release":                {prepare: func(g *ruled) { g.lib("v1.2.0-rc.1") }, want: "v1.0.0 v1.1.0"},
-		"no version in between":         {prepare: func(g *ruled) { g.lib("v1.2.0") }, want: "v1.0.0 v1.2.0"},
-		"one that retracts itself, too": {prepare: func(g *ruled) { g.lib("v1.2.0", "retract v1.2.0") }, want: "v1.0.0 v1.1.0 v1.2.0"},
+		"the latest version":    {prepare: func(*ruled) {}, want: "v1.0.0 v1.1.0"},
+		"no pre-release":        {prepare: func(g *ruled) { g.lib("v1.2.0-rc.1") }, want: "v1.0.0 v1.1.0"},
+		"no version in between": {prepare: func(g *ruled) { g.lib("v1.2.0") }, want: "v1.0.0 v1.2.0"},
+		"one that retracts itself, too": {want: "v1.0.0 v1.1.0 v1.2.0", prepare: func(g *ruled) {
+			g.lib("v1.2.0", "retract v1.2.0")
+		}},
 		"the latest allowed version": {want: "v1.0.0 v1.1.0 v1.2.0", prepare: func(g *ruled) {
 			g.lib("v1.2.0") // the policy reads its retractions
 			g.apply("rules: [{deny: example.com/lib, versions: v1.2.0}]")
@@ -178,7 +181,8 @@ func TestUnavailableZipNamesAStoredVersion(t *testing.T) {
 				return
 			}
 
-			g.want(libPath+"@v/v1.1.0.zip", 503, "use the stored "+c.want+"; to select only stored versions, append /cached-only")
+			advice := "use the stored " + c.want + "; to select only stored versions, append /cached-only"
+			g.want(libPath+"@v/v1.1.0.zip", 503, advice)
 			g.want(libPath+"@v/v1.1.0.info", 503, "use the stored "+c.want)
 			g.want(artifact.CachedOnlyPrefix+libPath+"@latest", 200, c.want)
 			g.want(libPath+"@v/"+c.want+".zip", 200, "")
