@@ -78,6 +78,14 @@ func TestDeletedTagsReachFollowersAndOfflineMirrors(t *testing.T) {
 		})
 	}
 
+	s.Subtest("an export makes no tag permanent", func(*testing.T) {
+		h.Git("team/lib.git", nil, "tag", "v1.90.0", "main")
+		waitList(centre, "", "v1.1.0\nv1.90.0\n")
+		carry("again", "--all")
+		s.WantStatus(centre, "/cached-only"+lib+"/@v/v1.90.0.mod", http.StatusNotFound)
+		h.Git("team/lib.git", nil, "tag", "--delete", "v1.90.0")
+	})
+
 	s.Subtest("a tag returns", func(*testing.T) {
 		h.Git("team/lib.git", nil, "tag", "v1.0.0", "old")
 		waitList(follower, "", "v1.0.0\nv1.1.0\nv1.2.0\n")

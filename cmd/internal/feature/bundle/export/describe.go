@@ -190,12 +190,42 @@ func (s *Server) describeGoMod(ctx context.Context, man artifact.Manifest, a *an
 }
 
 func (s *Server) describeList(ctx context.Context, w bundle.Want, a *answer) (err error) {
-	w.Fresh = w.Fresh || s.Private.IsFromGit(w.Module.Path) // only a new list shows that a tag is gone
+	onlyForNotes := !w.Fresh && s.Private.IsFromGit(w.Module.Path) // only a new list shows that a tag is gone
+	w.Fresh = w.Fresh || onlyForNotes
+
 	a.List, err = s.readVersions(ctx, w, artifact.OpList)
+	if err == nil && onlyForNotes {
+		a.List, err = s.withoutNewTags(ctx, w.Module.Path, a.List)
+	}
 	if err == nil {
 		a.Info, err = s.readVersions(ctx, w, artifact.OpLatest)
 	}
 	return err
+}
+
+// withoutNewTags removes the versions from a list that are not stored. The export reads the go.mod of
+// the newest one, which would make its tag permanent. If only versions without tags are stored, it
+// needs that file (see [latestSearch]), so the list stays whole.
+func (s *Server) withoutNewTags(ctx context.Context, path string, list []byte) ([]byte, error) {
+	var stored []string
+	for _, v := range artifact.ParseList(list, path) {
+		man, err := s.Catalog.Manifest(ctx, module.Version{Path: path, Version: v})
+		if artifact.IsFailure(err) {
+			return nil, err
+		}
+		if !man.Mod.IsZero() {
+			stored = append(stored, v)
+		}
+	}
+
+	notes, hasNotes := artifact.ParseListNotes(list, path)
+	switch {
+	case !hasNotes:
+		return artifact.FormatList(stored), nil
+	case len(stored) == 0 && len(notes.Untagged) > 0:
+		return list, nil
+	}
+	return append(artifact.FormatList(stored), notes.String()...), nil
 }
 
 // readVersions returns a module's complete version list, or its @latest response. If the upstream
