@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/auth/private"
 )
 
 // wantListed checks the list and @latest of secretV.Path.
@@ -123,5 +124,69 @@ func TestListHasNotesOnlyOnRequest(t *testing.T) {
 
 		h.setTags("v1.8.0=1")
 		wantList("v1.8.0\n#untagged \n#package false\n")
+	})
+}
+
+// asFollower makes a [tagHost] the proxy of a private entry.
+func asFollower(c *setup) {
+	c.Private, _ = private.New(private.Entry{Match: "corp.example/team", Served: true, Anyone: true})
+}
+
+func TestNoCacheKeepsNotes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g, _ := newTagRig(t, nil, asFollower)
+		if got := g.want(secretPath+"list", 200, "", withNotes).header.Get("Cache-Control"); got != "no-store" {
+			t.Errorf("Cache-Control = %q, want no-store", got)
+		}
+	})
+}
+
+// commitless is a [tagHost] whose @latest names no commit, like that of a proxy for uploads.
+type commitless struct{ *tagHost }
+
+func (commitless) Latest(context.Context, string) ([]byte, error) {
+	return []byte(`{"Version":"v1.90.0"}`), nil
+}
+
+func TestListStoresNoTagThroughAnotherMirror(t *testing.T) {
+	withoutGit := func(c *setup) { c.Upstream = commitless{c.Upstream.(*tagHost)} }
+	for name, c := range map[string]struct {
+		options []func(*setup)
+		want    int
+	}{
+		"the source reads git": {[]func(*setup){asFollower}, http.StatusNotFound},
+		"it does not":          {[]func(*setup){asFollower, withoutGit}, http.StatusOK},
+	} {
+		runInBubble(t, name, func(t *testing.T) {
+			g, _ := newTagRig(t, nil, c.options...)
+			g.want(secretPath+"list", 200, "v1.90.0")
+			synctest.Wait()
+			g.want(artifact.CachedOnlyPrefix+secretPath+"v1.90.0.mod", c.want, "")
+		})
+	}
+}
+
+func TestPrunedVersionCanBeInstalledInAnOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g, h := newTagRig(t, nil)
+		h.setTags("v1.9.0=2")
+		g.wantTags("v1.9.0")
+
+		h.fail(artifact.ErrUnavailable)
+		g.wantListed("", "v1.8.0")
+
+		h.fail(nil)
+		g.wantTags("v1.9.0")
+	})
+}
+
+func TestMistypedVersionDoesNotReturnInAnOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g, h := newTagRig(t, nil)
+		h.setTags("v1.7.0=2")
+		g.wantTags("v1.7.0")
+
+		h.fail(artifact.ErrUnavailable)
+		g.wantTags("v1.7.0")
 	})
 }

@@ -212,7 +212,8 @@ func (w *response) begin(status int) {
 
 	isAboutVersions := w.class == classList || w.class == classLatest || w.class == classQuery
 	isMutable := isAboutVersions || status == http.StatusNotFound
-	if w.firstHand && isMutable {
+	mayHaveNotes := w.class == classList && w.request.Header[artifact.NotesHeader] != nil // not for other clients
+	if w.firstHand && isMutable || mayHaveNotes {
 		w.Header()["Cache-Control"] = noStore
 	}
 	if !w.dependsOnLogin {

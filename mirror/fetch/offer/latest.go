@@ -140,9 +140,29 @@ func (f *Filter) storeLatestLater(ctx context.Context, cause latestCause, offere
 		flights := f.config.Flights
 		_ = flights.Run(noClient, flights.FetchBudget, f.latest.running, func(ctx context.Context) error {
 			ctx = trace.Background(ctx, "prefetch")
-			return f.storeLatest(ctx, path, offered(ctx))
+			versions := offered(ctx)
+			if f.hasPrivateTags(ctx, path) {
+				versions = filterVersions(versions, module.IsPseudoVersion)
+			}
+			return f.storeLatest(ctx, path, versions)
 		})
 	}()
+}
+
+// hasPrivateTags reports whether a module is private and comes from git, also through another mirror.
+// The @latest of such a mirror names a commit. After an error, the result is true.
+func (f *Filter) hasPrivateTags(ctx context.Context, path string) bool {
+	private := f.config.Private
+	if !private.IsServed(path) || private.IsFirstHand(path) {
+		return private.IsFromGit(path)
+	}
+
+	a, _, err := f.config.Resolver.Latest(ctx, path, resolve.AllowNetwork)
+	if err != nil {
+		return true
+	}
+	info, _ := artifact.ParseInfo(a.Body) // the resolver has validated it
+	return info.Commit() != ""
 }
 
 // storeLatest stores the versions that the go command reads to resolve @latest: the one that it

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"golang.org/x/mod/module"
+	"golang.org/x/mod/semver"
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/artifact/modquery"
@@ -193,6 +194,9 @@ func (f *Filter) usableVersions(ctx context.Context, req artifact.Request, a *re
 func (f *Filter) offeredAndStored(ctx context.Context, req artifact.Request, a *resolve.Answer,
 	inDoubt bool) (offered, stored []string) {
 	offered, stored = versionsIn(req.Op, a), f.config.Resolver.WithGoMod(ctx, req.Module.Path)
+	if len(stored) == 0 && len(offered) > 0 {
+		stored = f.prunedBelow(ctx, req.Module.Path, offered[0])
+	}
 
 	// Do not fall back on refused versions. Clients cannot download their zips, and other sites do
 	// not have them.
@@ -200,6 +204,14 @@ func (f *Filter) offeredAndStored(ctx context.Context, req artifact.Request, a *
 		return f.onlyAllowed(ctx, req, offered, stored)
 	}
 	return offered, stored
+}
+
+// prunedBelow returns the stored versions below the lowest offered one, for a module whose stored
+// versions have all lost their tags. A pinned "go install" needs one of them as @latest. A higher one
+// may be mistyped, and must not return.
+func (f *Filter) prunedBelow(ctx context.Context, path, lowest string) []string {
+	stored := f.config.Resolver.Catalog.WithGoMod(ctx, path)
+	return filterVersions(stored, func(v string) bool { return semver.Compare(v, lowest) < 0 })
 }
 
 // onlyAllowed removes the versions that the rules refuse from held and, for a list request, from
