@@ -3,6 +3,7 @@ package requests
 import (
 	"net/http"
 	"slices"
+	"strings"
 
 	"modmirror/cmd/internal/api"
 	"modmirror/mirror/accesslog"
@@ -44,7 +45,7 @@ func asClientSaw(e requests.Entry, mayRead func(modulePath string) bool) request
 	e.Err = e.Reason
 
 	// Another token of the same name may have had more permissions.
-	if mv, ok := accesslog.ModuleOf(e.Path); ok && !mayRead(mv.Path) {
+	if !mayShow(e.Path, mayRead) {
 		e.Path, e.Err = requests.HiddenPath, ""
 	}
 
@@ -58,6 +59,15 @@ func asClientSaw(e requests.Entry, mayRead func(modulePath string) bool) request
 		e.Steps = steps
 	}
 	return e
+}
+
+// mayShow reports whether a path names no module that the caller may not read. The list has decoded
+// paths, so that of a query with a percent sign names a module and cannot be parsed.
+func mayShow(path string, mayRead func(modulePath string) bool) bool {
+	if mv, ok := accesslog.ModuleOf(path); ok {
+		return mayRead(mv.Path)
+	}
+	return !strings.Contains(path, "@")
 }
 
 // hideFromClient removes the names that the responses to the caller did not have.

@@ -109,6 +109,7 @@ func TestOwnListHasOnlyWhatTheResponsesHad(t *testing.T) {
 		{node: "secret", nodeAnswer: nodeAnswer{Entries: []requests.Entry{
 			entry(alice.Name, func(e *requests.Entry) { e.Path, e.Reason = "/mine", "try again" }),
 			entry(alice.Name, func(e *requests.Entry) { e.Path, e.Reason = "/secret.example/m/@v/list", "secret" }),
+			entry(alice.Name, func(e *requests.Entry) { e.Path, e.Reason = "/secret.example/m/@v/5%.info", "secret" }),
 			entry(alice.Name, func(e *requests.Entry) { e.Path, e.Status = "/refused", 403 }),
 			entry(alice.Name, func(e *requests.Entry) { e.For = "secret" }),
 			entry("token Alice", func(*requests.Entry) {}),
@@ -130,7 +131,7 @@ func TestOwnListHasOnlyWhatTheResponsesHad(t *testing.T) {
 	for _, r := range list.Requests {
 		got = append(got, fmt.Sprint(r.Path, r.Steps, r.Error))
 	}
-	const want = "/mine[git 1.0s]try again, (private)[other 1.0s], /refused[other 1.0s]"
+	const want = "/mine[git 1.0s]try again, (private)[other 1.0s], (private)[other 1.0s], /refused[other 1.0s]"
 	if got := strings.Join(got, ", "); got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
