@@ -57,7 +57,6 @@ type response struct {
 	class   class
 	outcome artifact.Outcome
 	err     error
-	reason  string            // see [response.NoteError]
 	zip     *module.Version   // the version whose zip is sent
 	opened  *artifact.Request // the last request of [Exchange.Open], if any
 

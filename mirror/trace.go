@@ -100,7 +100,12 @@ func (w *response) isRejectedForm() bool {
 
 // NoteError records the cause of an error response that another package's handler sends.
 // The client gets the same text.
-func (w *response) NoteError(err error) { w.err, w.reason = err, err.Error() }
+func (w *response) NoteError(err error) { w.err = sentError{err} }
+
+// sentError is an error whose whole text the client has received.
+type sentError struct{ error }
+
+func (e sentError) Unwrap() error { return e.error }
 
 // setTiming tells the client what its request has waited for. A refusal must not reveal whether a
 // module exists, so it gets no such header.
@@ -164,8 +169,8 @@ func (m *Mirror) resultOf(w *response, r *http.Request) requests.Result {
 		result.Reason = result.Err
 	case m.hidesPath(w):
 		result.Reason = result.Err
-	case w.reason != "":
-		result.Reason = w.reason
+	case errors.As(w.err, new(sentError)):
+		result.Reason = w.err.Error()
 	case w.err != nil:
 		result.Reason = Reason(w.err)
 	}

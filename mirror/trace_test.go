@@ -2,6 +2,7 @@ package mirror
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -184,6 +185,26 @@ func TestRefusalIsKeptWithAReasonThatNamesNoModule(t *testing.T) {
 			t.Errorf("the list has %+v, want both reasons and no module", kept)
 		}
 	})
+}
+
+func TestKeptReasonIsTheTextOfTheResponse(t *testing.T) {
+	for want, serve := range map[string]func(http.ResponseWriter, *http.Request) error{
+		"internal error": func(http.ResponseWriter, *http.Request) error { return errors.New("open /data: broken") },
+		"the database is slow": func(w http.ResponseWriter, _ *http.Request) error {
+			w.(*response).NoteError(errors.New("the database is slow"))
+			w.WriteHeader(http.StatusGatewayTimeout)
+			return nil
+		},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			g := newRig(t)
+			g.Wrap(Options{}, serve).ServeHTTP(httptest.NewRecorder(), httptest.NewRequest("GET", "/page", nil))
+
+			if kept := g.keptRequests(t); len(kept) != 1 || kept[0].Reason != want {
+				t.Errorf("the list has %+v, want the reason %q", kept, want)
+			}
+		})
+	}
 }
 
 func TestRedirectAndRejectedFormAreNoFailures(t *testing.T) {
