@@ -91,7 +91,10 @@ func TestPolicyWithTheGoCommand(t *testing.T) {
 	}
 
 	s.MustStop(c.Process)
-	s.Write("policy.yaml", rules+"waivers:\n- {module: example.com/lib, owner: platform, reason: reviewed, until: 2199-01-01}\n")
+	s.Write("policy.yaml", rules+`waivers:
+- {module: example.com/lib, owner: platform, reason: reviewed, until: 2199-01-01}
+- {module: example.com/lib, rule: MAL-2030-1, owner: security, reason: false alarm, until: 2199-01-01}
+`)
 	s.RunUnconfirmed(s.ArgsFor(a, "policy", "apply", file)...)
 	s.WantContains(s.MustRun(s.ArgsFor(b, "policy", "show", "1")...)+"end", rules+"end")
 	s.WantContains(runGoGet(s, b, "v1.0.0", "-u"), "v1.0.0 => v1.3.0\n", "succeeded: true")
