@@ -120,6 +120,22 @@ func TestListOfUnstoredModuleStoresNothing(t *testing.T) {
 	})
 }
 
+// A go.mod that comes out of a stored zip counts as a new artifact.
+func TestCachedOnlyGoModStartsNoFetch(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newOutdated(t)
+		g.want(libZip, 200, "")
+		g.lists(libPath, "v1.0.0 v1.1.0")
+		unstore(g.index, module.Version{Path: "example.com/lib", Version: "v1.1.0"})
+		dropGoMod(t, g.index, module.Version{Path: "example.com/lib", Version: "v1.0.0"})
+		g.up.Reset()
+
+		g.want(artifact.CachedOnlyPrefix+libGoMod, 200, "")
+		synctest.Wait()
+		g.wantAsked(libPath+"@v/v1.1.0.mod", 0)
+	})
+}
+
 func TestListWaitsForNoGoMod(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newOutdated(t)

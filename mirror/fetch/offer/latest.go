@@ -96,7 +96,7 @@ func (f *Filter) commitInPlaceOfTags(ctx context.Context, path string) []string 
 // module that has been listed before.
 func (f *Filter) NoteFetched(ctx context.Context, req artifact.Request) {
 	path := req.Module.Path
-	if req.Kind == artifact.Info || f.config.Private.IsFromGit(path) {
+	if req.Kind == artifact.Info || req.CachedOnly || f.config.Private.IsFromGit(path) {
 		return
 	}
 	if _, err := f.config.Resolver.Index.Listing(ctx, path); err != nil {
