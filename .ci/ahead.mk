@@ -13,17 +13,17 @@ ahead/clouds:
 ahead/chart:
 	cd cmd/e2e/chart && $(QUICK_BUILD) $(COMPILE) -test .
 
-ahead/slow: $(addprefix ahead/release-,$(firstword $(RELEASES)) $(ROLLBACK_RELEASES)) ;
+ahead/slow: ahead/last-release ;
 
 ahead/faults:
 	$(COMPILE) -tags faults ./cmd/modmirror
 
-ahead/systemd: $(addprefix ahead/release-,$(word 3,$(RELEASES)) $(ROLLBACK_RELEASES))
+ahead/systemd: ahead/last-release
 	go run $(NFPM) --version
 	deploy/package/testimage.sh
 
-ahead/release-%:
-	source=$$(mktemp -d) && git archive $* | tar -x -C $$source && \
+ahead/last-release:
+	source=$$(mktemp -d) && git archive $(LAST_RELEASE) | tar -x -C $$source && \
 		(cd $$source && $(COMPILE) '-gcflags=modmirror/...=-l -dwarf=false' ./cmd/modmirror); rm -rf $$source
 
 # Unlike go build, this links nothing.

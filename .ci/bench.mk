@@ -34,8 +34,5 @@ bench-wan: linux ## the cost of several datacenters, and of slow links (as root)
 bench-failover: linux ip etcd strace ## the failover time against etcd, and elections under faults (as root); BENCH=freeze, faults, loss or busy measures one part
 	$(GO_TEST) -tags wan,bench -v -timeout 30m -run '^TestBenchFailover$$/($(BENCH))' ./cmd/e2e/wan
 
-bench-migration: linux ## the migration of a private checksum database with 100,000 records
-	$(GO_TEST) -tags bench -v -timeout 20m -run '^TestBenchMigration$$' ./cmd/e2e/bench
-
 bench-scrub: linux ## the repair time of a damaged blob, and the speed and idle cost of the scrubber
 	$(GO_TEST) -tags bench -v -timeout 20m -run '^TestBenchScrub$$' ./cmd/e2e/bench

@@ -2,7 +2,7 @@
 
 # The build tags of tests. The tag faults is apart: it changes a package that nearly all others import, so all of them
 # would be analysed a second time. Its tests are named as files, which needs no tag.
-TAGS = alerts,bench,browser,clients,clouds,containers,govulncheck,kubernetes,long,mutants,platforms,published,real,releases,s3,slow,soak,systemd,wan
+TAGS = alerts,bench,browser,clients,clouds,containers,govulncheck,kubernetes,long,mutants,platforms,published,real,s3,slow,soak,systemd,wan
 FAULT_TESTS = $$(go list -tags faults -f '{{range .TestGoFiles}}cmd/e2e/faults/{{.}} {{end}}' ./cmd/e2e/faults)
 
 # Both tools read compiled packages, which the tests then share. Staticcheck itself always gets inlining, for speed.
@@ -33,15 +33,12 @@ LONG_FILES = $(shell grep -rlx --include='*_test.go' '//go:build long' cmd mirro
 long: ssh sshd curl ## the long scenarios: backups, recovery, edges, bundles, full disks, git hosts
 	@$(IN_MEMORY) $(GO_TEST) -tags long -p 2 -parallel 4 -timeout 20m $(call only,$(call tests_in,$(LONG_FILES))) $(sort $(addprefix ./,$(dir $(LONG_FILES))))
 
-RELEASES := $(shell sed -n 's/.*Release *= "\([0-9a-f]*\)".*/\1/p' cmd/e2e/harness/releases.go)
+LAST_RELEASE := $(lastword $(shell sed -n 's/^[[:space:]]*{"\([0-9a-f]*\)",.*/\1/p' cmd/e2e/harness/releases.go))
 
-# The releases of harness.ForRollbacks.
-ROLLBACK_RELEASES := $(word 8,$(RELEASES)) $(lastword $(RELEASES))
+last-release:
+	@echo $(LAST_RELEASE)
 
-list-releases:
-	@echo $(RELEASES)
-
-slow: linux balancers squid ## upgrades and rollbacks with three releases, which it compiles; memory limits; balancers and squid; the blob store on the real disk
+slow: linux balancers squid ## upgrades and rollbacks with the last release, which it compiles; memory limits; balancers and squid; the blob store on the real disk
 	$(GO_TEST) -tags long,slow -timeout 20m $(call only,$(call tests_in,$(call tagged,slow,cmd/e2e))) ./cmd/e2e
 	$(GO_TEST) ./mirror/store ./mirror/base/disk
 

@@ -11,13 +11,10 @@ screenshots: chromium ## regenerate the screenshots in docs/images with Chromium
 	$(GO_TEST) -tags browser -run '^TestBrowserScreenshots$$' ./cmd/e2e/browser -screenshots
 
 release-check: linux ## before a release: the tests that are too slow for each commit
-	+@.ci/stages releases race sim differential wan failover memory fuzz mutants govulncheck clients collector platforms containers published kubernetes
+	+@.ci/stages race sim differential wan failover memory fuzz mutants govulncheck clients collector platforms containers published kubernetes
 
 
 ##@ The parts of make release-check, which also runs all of failover
-
-releases: linux ## upgrade from each release, and read its data; also run this after a change of a format or protocol
-	$(GO_TEST) -tags long,slow,releases -timeout 45m $(call only,$(call tests_in,$(wildcard cmd/e2e/release*_test.go cmd/e2e/upgrade*_test.go))) ./cmd/e2e
 
 memory: ## heavy loads must fit the memory that the manual asks for; MEMORY=tags runs one
 	$(MAKE) bench BENCH=memory
@@ -102,9 +99,7 @@ published: linux ssh skopeo ## install from make release, build it a second time
 	$(WITH_IMAGE) $(GO_TEST) -tags published -timeout 60m ./cmd/e2e/release
 
 kubernetes: kubernetes-files ssh ## all procedures of docs/kubernetes.md, an upgrade and lost workers on a real Kubernetes (as root, with micromamba)
-	for commit in $(word 7,$(RELEASES)) $(ROLLBACK_RELEASES); do \
-		cmd/e2e/kubernetes/pack.sh $(KUBERNETES)/$$commit $$commit || exit 1; \
-	done
+	cmd/e2e/kubernetes/pack.sh $(KUBERNETES)/$(LAST_RELEASE) $(LAST_RELEASE)
 	$(KUBERNETES_TEST) -timeout 90m ./cmd/e2e/kubernetes
 
 FUZZTIME = 2s

@@ -4,7 +4,6 @@ package e2e
 
 import (
 	"net/http"
-	"testing"
 
 	"golang.org/x/mod/module"
 
@@ -12,34 +11,13 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// The files release*_test.go have the real binary of a release write something, and this tree read
-// it. Keep them on their release when a newer one comes, because its files stay in use.
-
-// recentReleases are releases that have a bucket, bundles, edges and logins. The build tag
-// "releases" adds those before the last.
-var recentReleases = []string{harness.LastRelease}
-
-// forRecentReleases runs a parallel subtest for each recent release, named after its commit.
-func forRecentReleases(t *testing.T, test func(t *testing.T, commit string)) {
-	forReleases(t, recentReleases, test)
-}
-
-func forReleases(t *testing.T, commits []string, test func(t *testing.T, commit string)) {
-	for _, commit := range commits {
-		t.Run(commit, func(t *testing.T) {
-			t.Parallel()
-			test(t, commit)
-		})
-	}
-}
-
 // releaseSite returns a copy of s that runs the nodes and commands of a release.
-func releaseSite(t *testing.T, s *harness.Site, commit string) *harness.Site {
-	t.Helper()
+func releaseSite(s *harness.Site, r harness.PastRelease) *harness.Site {
+	s.T.Helper()
 	old := *s
-	old.Bin = harness.Release(t, commit).Bin
+	old.Bin = r.Build(s.T)
 	// A release looks for running nodes in the temporary directory, and must not find those of other tests.
-	old.TempDir = t.TempDir()
+	old.TempDir = s.T.TempDir()
 	return &old
 }
 

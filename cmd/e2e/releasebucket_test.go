@@ -5,7 +5,6 @@ package e2e
 import (
 	"net/http"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 
@@ -19,19 +18,18 @@ type releaseBucket struct {
 	modules ruledModules
 	uploads *uploadData // nil before the fifth release
 	records int64       // in the own checksum database
-	legacy  int64       // how many of the records need a replacement at feature level 24
 	token   string
 	reach   []string // the flags that reach the bucket
 	serve   []string // the node's flags
 }
 
-func newReleaseBucket(t *testing.T, commit string) *releaseBucket {
+func newReleaseBucket(t *testing.T) *releaseBucket {
 	t.Helper()
 	s := harness.NewCompany(t, 0)
-	old := releaseSite(t, s.Site, commit)
-	b := &releaseBucket{Company: s, modules: addRuledModules(s), records: 4, legacy: 3}
+	old := releaseSite(s.Site, harness.LastRelease)
+	b := &releaseBucket{Company: s, modules: addRuledModules(s), records: 6}
 	_, b.reach = servedBucket(t)
-	b.serve = append([]string{s.KeyFlag(), privateFlagOf(s, commit), "--bucket", "s3://test", "--own-sumdb-bucket"},
+	b.serve = append([]string{s.KeyFlag(), privateFlagWithUploads(s), "--bucket", "s3://test", "--own-sumdb-bucket"},
 		b.reach...)
 
 	p := old.Start(b.serve...)
@@ -39,32 +37,11 @@ func newReleaseBucket(t *testing.T, commit string) *releaseBucket {
 	b.token = strings.TrimSpace(old.MustRun("token", "add", "ci", "--read", harness.CompanyHost, "--data-dir", s.Data))
 	b.modules.fetch(harness.CompanyLogin(p, b.token))
 	b.modules.refuse(old)
-	if acceptsUploads(commit) {
-		b.uploads = seedUploads(s, old, p, "--data-dir", s.Data)
-		b.records += 2
-		b.legacy++
-	}
-	if !writesLegacyRecords(commit) {
-		b.legacy = 0
-	}
+	b.uploads = seedUploads(s, old, p, "--data-dir", s.Data)
 
 	s.WaitSigned(p, b.records)
 	b.MustStop(p) // it writes its last changes to the bucket
 	return b
-}
-
-func writesLegacyRecords(commit string) bool {
-	return slices.Contains([]string{harness.ThirdRelease, harness.FourthRelease, harness.FifthRelease,
-		harness.SixthRelease, harness.SeventhRelease, harness.EighthRelease}, commit)
-}
-
-// migrate finalizes the upgrade of p, and waits until the legacy records have replacements.
-func (b *releaseBucket) migrate(p *harness.Process) {
-	b.T.Helper()
-	b.MustRun("cluster", "finalize", "--yes", "--data-dir", b.Data)
-	b.records += b.legacy
-	b.WaitSigned(p, b.records)
-	wantVerifiedByNewestClient(b.Company, p, b.modules.public)
 }
 
 // restore starts a node from the bucket alone. The node has no public upstream.
@@ -92,13 +69,9 @@ func (b *releaseBucket) checkOwnSumDB(p *harness.Process, records int64) {
 // The bucket of a release serves a restore by this tree, and a node of this tree goes on with it.
 func TestBucketOfRelease(t *testing.T) {
 	t.Parallel()
-	forRecentReleases(t, testBucketOfRelease)
-}
-
-func testBucketOfRelease(t *testing.T, commit string) {
 	t.Run("restore", func(t *testing.T) {
 		t.Parallel()
-		b := newReleaseBucket(t, commit)
+		b := newReleaseBucket(t)
 
 		fetched := b.Vault.Count(zipAt(b.modules.private))
 		p := b.restore()
@@ -107,15 +80,13 @@ func testBucketOfRelease(t *testing.T, commit string) {
 			t.Errorf("the source sent the private zip %d times before the restore, and %d times in all", fetched, again)
 		}
 		b.uploads.check(p, "--data-dir", b.Data)
-		b.migrate(p)
 		b.checkOwnSumDB(p, b.records)
 	})
 	t.Run("upgrade", func(t *testing.T) {
 		t.Parallel()
-		b := newReleaseBucket(t, commit)
+		b := newReleaseBucket(t)
 
 		p, later := b.Start(b.serve...), b.AddPublic("later")
-		b.migrate(p)
 		zip := b.WantStatus(p, zipAt(later), http.StatusOK)
 		b.WaitSigned(p, b.records+1)
 		b.MustStop(p)

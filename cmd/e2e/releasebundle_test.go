@@ -20,12 +20,8 @@ import (
 // rules, and the next one, which is split and encrypted.
 func TestBundlesOfRelease(t *testing.T) {
 	t.Parallel()
-	forRecentReleases(t, testBundlesOfRelease)
-}
-
-func testBundlesOfRelease(t *testing.T, commit string) {
 	g := newAirGap(t)
-	old, modules, entries := releaseSite(t, g.Site, commit), addRuledModules(g.Company), g.PrivateFlag()
+	old, modules, entries := releaseSite(g.Site, harness.LastRelease), addRuledModules(g.Company), g.PrivateFlag()
 	identity, err := age.GenerateX25519Identity()
 	if err != nil {
 		t.Fatal(err)
@@ -71,7 +67,7 @@ func testBundlesOfRelease(t *testing.T, commit string) {
 	}
 }
 
-// Release 0.10.0 imports a bundle of this tree. It must keep the rules of an earlier bundle,
+// The last release imports a bundle of this tree. It must keep the rules of an earlier bundle,
 // although it ignores the removals of a bundle without rules.
 func TestReleaseImportsBundles(t *testing.T) {
 	t.Parallel()
@@ -84,7 +80,7 @@ func TestReleaseImportsBundles(t *testing.T) {
 	g.MustRun("remove", "example.com/other@v1.0.0", "--reason=malware", "--yes", "--data-dir", g.Data)
 	g.export(exitOK, "3.tar", lib.String())
 
-	old := releaseSite(t, g.Site, harness.TwelfthRelease)
+	old := releaseSite(g.Site, harness.LastRelease)
 	g.Bin, g.TempDir = old.Bin, old.TempDir
 	inner, importBundle := g.startOffline("inner")
 	for _, name := range []string{"1.tar", "2.tar", "3.tar"} {

@@ -45,21 +45,17 @@ func (o *branchOffice) waitLedger(version, token string) {
 }
 
 // releaseBinaries returns modmirror of a release, and of this tree.
-func releaseBinaries(t *testing.T, commit string) (old, current string) {
+func releaseBinaries(t *testing.T) (old, current string) {
 	t.Helper()
 	s := harness.NewSite(t)
-	return releaseSite(t, s, commit).Bin, s.Bin
+	return releaseSite(s, harness.LastRelease).Bin, s.Bin
 }
 
 // An edge is upgraded while its centre is away. It has the files, rules and tokens of the old edge,
 // and later sends the ledger rows that the old edge could not send.
 func TestEdgeDirectoryOfRelease(t *testing.T) {
 	t.Parallel()
-	forRecentReleases(t, testEdgeDirectoryOfRelease)
-}
-
-func testEdgeDirectoryOfRelease(t *testing.T, commit string) {
-	old, current := releaseBinaries(t, commit)
+	old, current := releaseBinaries(t)
 	o := newOfficeOf(t, old)
 	modules := addRuledModules(o.Company)
 	token, unsent := o.AddReadToken("builder", harness.CompanyHost), o.AddReadToken("latecomer", harness.CompanyHost)
@@ -92,11 +88,7 @@ func testEdgeDirectoryOfRelease(t *testing.T, commit string) {
 // Edges and centres may be upgraded in any order. Rights, rules and the ledger cross the link.
 func TestEdgeLinkWithRelease(t *testing.T) {
 	t.Parallel()
-	forRecentReleases(t, testEdgeLinkWithRelease)
-}
-
-func testEdgeLinkWithRelease(t *testing.T, commit string) {
-	old, current := releaseBinaries(t, commit)
+	old, current := releaseBinaries(t)
 	for _, tt := range []struct{ name, centre, edge string }{
 		{"old edge", current, old},
 		{"old centre", old, current},

@@ -4,20 +4,17 @@ package e2e
 
 import (
 	"testing"
+
+	"modmirror/cmd/e2e/harness"
 )
 
-// The command of this tree imports into a node of a release, and the reverse. The third release has
-// no batches.
+// The command of this tree imports into a node of the last release, and the reverse.
 func TestImportWithRelease(t *testing.T) {
 	t.Parallel()
-	forRecentReleases(t, testImportWithRelease)
-}
-
-func testImportWithRelease(t *testing.T, commit string) {
 	for _, oldNode := range []bool{true, false} {
 		s := newMoveSite(t)
 		all := stockVersions(s, "example.com/m", 40)
-		node, command := s.Site, releaseSite(t, s.Site, commit)
+		node, command := s.Site, releaseSite(s.Site, harness.LastRelease)
 		if oldNode {
 			node, command = command, node
 		}

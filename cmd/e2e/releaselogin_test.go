@@ -23,12 +23,8 @@ import (
 // token, and logout revokes it and restores the settings.
 func TestLoginOfRelease(t *testing.T) {
 	t.Parallel()
-	forRecentReleases(t, testLoginOfRelease)
-}
-
-func testLoginOfRelease(t *testing.T, commit string) {
 	s := harness.NewCompany(t, 0)
-	old := releaseSite(t, s.Site, commit)
+	old := releaseSite(s.Site, harness.LastRelease)
 	p := s.Start(s.KeyFlag(), s.PrivateFlag())
 	s.WaitTreeSize(p)
 	pasted := s.AddReadToken("dev", harness.CompanyHost)

@@ -14,16 +14,8 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-func acceptsUploads(commit string) bool {
-	before := []string{harness.FirstRelease, harness.SecondRelease, harness.ThirdRelease, harness.FourthRelease}
-	return !slices.Contains(before, commit)
-}
-
-// privateFlagOf returns the private entries for a release.
-func privateFlagOf(s *harness.Company, commit string) string {
-	if !acceptsUploads(commit) {
-		return s.PrivateFlag()
-	}
+// privateFlagWithUploads returns private entries that accept the upload of [seedUploads].
+func privateFlagWithUploads(s *harness.Company) string {
 	return s.PrivateFlag("{match: " + harness.CompanyHost + "/sdk, uploads: true}")
 }
 

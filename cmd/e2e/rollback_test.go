@@ -26,17 +26,15 @@ import (
 // upgraded again, while builds run. The data of every phase remains.
 func TestRollbackLosesNothing(t *testing.T) {
 	t.Parallel()
-	harness.ForRollbacks(t, func(t *testing.T, commit string, hasWindow bool) {
-		s := newRollbackSite(t, commit)
-		s.addPhase("before", s.old)
-		s.install(s.Site)
+	s := newRollbackSite(t)
+	s.addPhase("before", s.old)
+	s.install(s.Site)
 
-		if hasWindow {
-			s.rollBackInWindow()
-		} else {
-			s.rollBackAtSameLevel()
-		}
-	})
+	if harness.HasRollbackWindow() {
+		s.rollBackInWindow()
+	} else {
+		s.rollBackAtSameLevel()
+	}
 }
 
 func (s *rollbackSite) rollBackInWindow() {
@@ -76,16 +74,14 @@ func (s *rollbackSite) rollBackAndUpgrade() {
 // On a single node, no process of this release sees the rollback happen.
 func TestSingleNodeRollsBack(t *testing.T) {
 	t.Parallel()
-	harness.ForRollbacks(t, func(t *testing.T, commit string, hasWindow bool) {
-		s := harness.NewCompany(t, 0)
-		old := releaseSite(t, s.Site, commit)
+	s := harness.NewCompany(t, 0)
+	old := releaseSite(s.Site, harness.LastRelease)
 
-		if hasWindow {
-			testSingleNodeInWindow(s, old)
-		} else {
-			testSingleNodeAtSameLevel(s, old)
-		}
-	})
+	if harness.HasRollbackWindow() {
+		testSingleNodeInWindow(s, old)
+	} else {
+		testSingleNodeAtSameLevel(s, old)
+	}
 }
 
 func testSingleNodeInWindow(s *harness.Company, old *harness.Site) {
@@ -144,14 +140,14 @@ type phaseData struct {
 	revoked                            string
 }
 
-func newRollbackSite(t *testing.T, commit string) *rollbackSite {
+func newRollbackSite(t *testing.T) *rollbackSite {
 	t.Helper()
 	s := &rollbackSite{Company: harness.NewCompany(t, 3)}
-	s.old = releaseSite(t, s.Site, commit)
+	s.old = releaseSite(s.Site, harness.LastRelease)
 	_, s.reach = servedBucket(t)
 	s.Source = slices.Concat(s.Source, s.reach, []string{"--bucket", "s3://test", "--own-sumdb-bucket",
-		s.KeyFlag(), privateFlagOf(s.Company, commit)})
-	runRelease(s.Cluster, harness.Release(t, commit))
+		s.KeyFlag(), privateFlagWithUploads(s.Company)})
+	runRelease(s.Cluster, s.old.Bin)
 	s.WaitTreeSize(s.Nodes[0].Process)
 
 	s.token = s.run(s.old, "token", "add", "ci", "--read", harness.CompanyHost, "--publish", harness.CompanyHost+"/sdk")

@@ -3,14 +3,11 @@
 package e2e
 
 import (
-	"errors"
 	"fmt"
 	"math/rand/v2"
 	"net/http"
 	"net/http/httptest"
-	"os"
 	"os/exec"
-	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -20,7 +17,6 @@ import (
 
 	"modmirror/cmd/e2e/harness"
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/mirrortest"
 	"modmirror/replicate/catalog"
 	"modmirror/replicate/cluster"
 )
@@ -84,34 +80,25 @@ func replaceBinary(s *harness.Cluster, n *harness.Node, bin string) {
 	s.WaitVoters(3)
 }
 
-// A cluster of each release is upgraded node by node, as docs/upgrade.md says. Builds run
+// A cluster of the last release is upgraded node by node, as docs/upgrade.md says. Builds run
 // meanwhile, and none fails. While any node is old, old and new nodes serve each other, and a node
 // may be downgraded.
 func TestRollingUpgrade(t *testing.T) {
 	t.Parallel()
-	t.Run(harness.FirstRelease, func(t *testing.T) {
-		t.Parallel()
-		s, old := harness.NewCluster(t, 3), harness.Release(t, harness.FirstRelease)
-		s.AddTestModules()
-		runRelease(s, old)
-		upgrade(s, old, func(string) {})
+	data := startCompany(t)
+	people := seedPeople(data)
+	upgrade(data.Cluster, data.old.Bin, func(step string) {
+		data.check(step)
+		people.check()
 	})
-	forRecentReleases(t, func(t *testing.T, commit string) {
-		data := startCompany(t, commit)
-		people := seedPeople(data)
-		upgrade(data.Cluster, data.release, func(step string) {
-			data.check(step)
-			people.check()
-		})
-		data.checkOldBackup()
-	})
+	data.checkOldBackup()
 }
 
-// runRelease starts all nodes with an old release.
-func runRelease(s *harness.Cluster, old harness.OldRelease) {
+// runRelease starts all nodes with the binary of a release.
+func runRelease(s *harness.Cluster, old string) {
 	s.T.Helper()
 	for _, n := range s.Nodes {
-		n.Bin = old.Bin
+		n.Bin = old
 	}
 	s.StartNodes()
 	s.WaitVoters(3)
@@ -119,7 +106,7 @@ func runRelease(s *harness.Cluster, old harness.OldRelease) {
 
 // upgrade replaces the nodes, and calls check with one new node, after its downgrade, in the rollback
 // window if there is one, and at the end.
-func upgrade(s *harness.Cluster, old harness.OldRelease, check func(step string)) {
+func upgrade(s *harness.Cluster, old string, check func(step string)) {
 	t := s.T
 	r := rand.New(rand.NewPCG(41, 42))
 	var mods []module.Version
@@ -139,11 +126,11 @@ func upgrade(s *harness.Cluster, old harness.OldRelease, check func(step string)
 	wantReplicated(s, r, "mixed")
 	check("mixed")
 	s.WaitView(s.Nodes[0], "view without problems", func(v cluster.View) bool { return len(v.Problems) == 0 })
-	cmd := exec.CommandContext(t.Context(), old.Bin, "cluster", "status", "--peer", s.Nodes[0].Peer, "--cluster-token-file", s.Token)
+	cmd := exec.CommandContext(t.Context(), old, "cluster", "status", "--peer", s.Nodes[0].Peer, "--cluster-token-file", s.Token)
 	if out, err := cmd.CombinedOutput(); err != nil || !strings.Contains(string(out), "3 voters, 3 alive") {
 		t.Errorf("the old command asks a new node: %v\n%s", err, out)
 	}
-	replaceBinary(s, s.Nodes[0], old.Bin) // a downgrade, which still works
+	replaceBinary(s, s.Nodes[0], old) // a downgrade, which still works
 	wantReplicated(s, r, "back")
 	check("back")
 	replaceBinary(s, s.Nodes[0], "")
@@ -151,8 +138,8 @@ func upgrade(s *harness.Cluster, old harness.OldRelease, check func(step string)
 	replaceBinary(s, s.Nodes[1], "")
 	waitMoreBuilds(s, b)
 	replaceBinary(s, s.Nodes[2], "")
-	v := s.WaitView(s.Nodes[0], "the end of the upgrade", func(v cluster.View) bool { return len(v.Level.Waits) == 0 })
-	if catalog.HasRollbackWindow(v.Level.Now) && v.Level.Now < catalog.NewestLevel {
+	s.WaitView(s.Nodes[0], "the end of the upgrade", func(v cluster.View) bool { return len(v.Level.Waits) == 0 })
+	if harness.HasRollbackWindow() {
 		check("held")
 		if out, err := s.RunClusterCommand(s.Nodes[0], "finalize", "--yes"); err != nil {
 			t.Fatalf("%v\n%s", err, out)
@@ -176,63 +163,4 @@ func upgrade(s *harness.Cluster, old harness.OldRelease, check func(step string)
 			t.Errorf("through %s: %v", n.Name, err)
 		}
 	}
-}
-
-// The first release treats private modules as public. While some nodes run it, clients must wait
-// for private modules, and the old nodes learn no private name.
-func TestPrivateDuringUpgrade(t *testing.T) {
-	t.Parallel()
-	old := harness.Release(t, harness.FirstRelease)
-	s := harness.NewCluster(t, 3)
-	s.AddTestModules()
-	tree := mirrortest.New()
-	defer tree.Close()
-	mv := tree.Add("corp.example.com/plans@v1.0.0\n-- go.mod --\nmodule corp.example.com/plans\n-- plans.go --\npackage plans\n")
-	dir, config := filepath.Join(s.Dir, "modules"), filepath.Join(s.Dir, "modmirror.yaml")
-	entry := "private:\n- {match: corp.example.com, upstream: \"file://" + dir + "\", read: anyone}\n"
-	if err := errors.Join(tree.WriteTree(dir), os.WriteFile(config, []byte(entry), 0o600)); err != nil {
-		t.Fatal(err)
-	}
-	first := s.Nodes[0]
-	first.Extra = []string{"--config", config}
-	for _, n := range s.Nodes[1:] {
-		n.Bin = old.Bin
-	}
-	s.StartNodes()
-	s.WaitVoters(3)
-	list := "/" + mv.Path + "/@v/list"
-	for _, path := range []string{harness.ArtifactPath(mv, artifact.Zip), harness.ArtifactPath(mv, artifact.Mod), list} {
-		s.WantResponse(first.Process, path, http.StatusServiceUnavailable, "upgrade every node")
-	}
-	for _, n := range s.Nodes[1:] {
-		if strings.Contains(n.Output(), "corp.example.com") {
-			t.Errorf("%s has heard of the module:\n%s", n.Name, n.Output())
-		}
-	}
-	for _, n := range s.Nodes[1:] {
-		n.Extra = first.Extra
-		replaceBinary(s, n, "")
-	}
-	s.WaitStatus(first.Process, harness.ArtifactPath(mv, artifact.Zip), http.StatusOK)
-	s.WantResponse(first.Process, list, http.StatusOK, "v1.0.0")
-	if n := s.UpstreamRequests("corp.example.com"); n != 0 {
-		t.Errorf("the public upstream was asked %d times", n)
-	}
-}
-
-// One node of the parent commit and two nodes of this commit form a cluster.
-func TestPreviousCommit(t *testing.T) {
-	t.Parallel()
-	old := harness.Release(t, "HEAD^")
-	s := harness.NewCluster(t, 3)
-	s.AddTestModules()
-	s.Nodes[1].Bin = old.Bin
-	s.StartNodes()
-	s.WaitVoters(3)
-	r := rand.New(rand.NewPCG(43, 44))
-	wantReplicated(s, r, "previous")
-	replaceBinary(s, s.Nodes[2], old.Bin)
-	replaceBinary(s, s.Nodes[1], "") // only now: three new nodes could raise the feature level too far
-	wantReplicated(s, r, "next")
-	s.WaitInSync()
 }

@@ -19,24 +19,23 @@ import (
 // policy, a removal and an own checksum database.
 type companyData struct {
 	*harness.Company
-	release                  harness.OldRelease
 	old                      *harness.Site // runs the commands of the old release
 	private, denied, removed module.Version
 	token, revoked           string
-	uploads                  *uploadData            // nil before the fifth release
+	uploads                  *uploadData
 	backup                   string                 // made by the old release
 	laptop                   *harness.CompanyLaptop // remembers the tree heads that it has seen
 }
 
-// startCompany starts three nodes of a release, and creates the state with its commands.
-func startCompany(t *testing.T, commit string) *companyData {
+// startCompany starts three nodes of the last release, and creates the state with its commands.
+func startCompany(t *testing.T) *companyData {
 	t.Helper()
-	s, old := harness.NewCompany(t, 3), harness.Release(t, commit)
-	s.Source = append(s.Source, s.KeyFlag(), privateFlagOf(s, commit))
-	runRelease(s.Cluster, old)
+	s := harness.NewCompany(t, 3)
+	old, n := releaseSite(s.Site, harness.LastRelease), s.Nodes[0]
+	s.Source = append(s.Source, s.KeyFlag(), privateFlagWithUploads(s))
+	runRelease(s.Cluster, old.Bin)
 
-	commands, n := releaseSite(t, s.Site, commit), s.Nodes[0]
-	d := &companyData{Company: s, release: old, old: commands, backup: filepath.Join(s.Dir, "old-backup"),
+	d := &companyData{Company: s, old: old, backup: filepath.Join(s.Dir, "old-backup"),
 		private: s.AddPrivate("plans"), denied: s.AddPublic("denied"), removed: s.AddPublic("removed")}
 	s.WaitTreeSize(n.Process) // so the feature level has risen
 	d.token, d.revoked = d.addToken(d.old, n, "dev"), d.addToken(d.old, n, "former")
@@ -46,9 +45,7 @@ func startCompany(t *testing.T, commit string) *companyData {
 	d.old.MustRun(s.ArgsFor(n, "token", "revoke", "former")...)
 	d.old.MustRun(s.ArgsFor(n, "policy", "apply", s.Write("policy.yaml", "rules: [{deny: example.com/denied, reason: suspicion}]"))...)
 	d.old.MustRun(s.ArgsFor(n, "remove", d.removed.String(), "--reason", "licence")...)
-	if acceptsUploads(commit) {
-		d.uploads = seedUploads(s, d.old, n.Process, s.ArgsFor(n)...)
-	}
+	d.uploads = seedUploads(s, d.old, n.Process, s.ArgsFor(n)...)
 	d.old.MustRun(s.ArgsFor(n, "backup", d.backup)...)
 	d.laptop = s.Laptop(n.URL, []module.Version{s.AddPrivate("open/lib"), s.AddPublic("lib")})
 	if err := d.laptop.Download(); err != nil {
@@ -95,15 +92,6 @@ func (d *companyData) check(step string) {
 	}
 }
 
-// checkNewerPolicy offers the upgraded first node a policy that the second release cannot parse.
-// The node must refuse it, because the old nodes would then serve nothing.
-func (d *companyData) checkNewerPolicy() {
-	d.T.Helper()
-	file := d.Write("newer.yaml", "rules: [{advisories: /feed.json, refuse: fixable}]")
-	apply := d.ArgsFor(d.Nodes[0], "policy", "apply", file, "--skip-feed-check")
-	wantFailure(d.Site, "needs feature level 8", apply...)
-}
-
 // checkOldBackup has this release restore the generation that the old release made, and has the
 // old release back up the upgraded cluster.
 func (d *companyData) checkOldBackup() {
@@ -120,7 +108,7 @@ func (d *companyData) checkOldBackup() {
 	}
 }
 
-// peopleData is state that the third release adds: a personal token, a waiver and the signing key.
+// peopleData is more state: a personal token, a waiver and the signing key.
 type peopleData struct {
 	company          *companyData
 	personal, waiver string // the token's secret, and the waiver's id

@@ -16,60 +16,64 @@ import (
 	"modmirror/replicate/catalog"
 )
 
-// The commits of past releases, whose clusters, data directories and backups must keep working.
-const (
-	FirstRelease    = "5844b85"
-	SecondRelease   = "2bacdab"  // adds private modules, tokens, the policy and the own checksum database
-	ThirdRelease    = "3ce9d491" // adds the bucket, bundles, edges, logins and waivers
-	FourthRelease   = "7a5baca7" // adds feature level 12, edge protocol 2 and imports in batches
-	FifthRelease    = "646afd58" // adds feature level 15, edge protocol 3, uploads, licence rules and the audit index
-	SixthRelease    = "606621c1" // adds feature level 19 and second histories
-	SeventhRelease  = "742db198" // adds feature level 22 and the last responses of sources
-	EighthRelease   = "6d995ac5" // adds feature level 23, and buckets on Google Cloud and Azure
-	NinthRelease    = "13c95b1b" // adds feature level 24 and the rollback window
-	TenthRelease    = "21f4ddc9" // adds resumed transfers, and reports of their progress between nodes
-	EleventhRelease = "91e0178a" // bounds the memory of heavy loads
-	TwelfthRelease  = "45506fc3" // adds the list of slow requests, and traces
+// PastRelease is a release whose stored data must keep working.
+type PastRelease struct {
+	Commit string
+	Number string // empty for the two releases before 0.3.0
+	Level  int    // its feature level
+}
 
-	LastRelease = TwelfthRelease
-	lastLevel   = 24 // the feature level of LastRelease
-)
+// Releases lists all releases, oldest first. .ci/deep.mk reads the commit in the last row.
+var Releases = []PastRelease{
+	{"5844b85", "", 4},
+	{"2bacdab", "", 7},
+	{"3ce9d491", "0.3.0", 11},
+	{"7a5baca7", "0.3.0", 12},
+	{"646afd58", "0.4.0", 15},
+	{"606621c1", "0.5.0", 19},
+	{"742db198", "0.6.0", 22},
+	{"6d995ac5", "0.7.0", 23},
+	{"13c95b1b", "0.8.0", 24},
+	{"21f4ddc9", "0.9.0", 24},
+	{"91e0178a", "0.9.1", 24},
+	{"45506fc3", "0.10.0", 24},
+}
 
-// ForRollbacks runs a parallel subtest for the last release, and one for a release with a lower
-// feature level. hasWindow is true if the upgrade from that release opens a rollback window.
-func ForRollbacks(t *testing.T, test func(t *testing.T, commit string, hasWindow bool)) {
-	for commit, level := range map[string]int{EighthRelease: 23, LastRelease: lastLevel} {
-		t.Run(commit, func(t *testing.T) {
-			t.Parallel()
-			test(t, commit, level < catalog.NewestLevel)
-		})
+// LastRelease is the only release whose program works together with this tree.
+var LastRelease = Releases[len(Releases)-1]
+
+// Version returns the version that the release reports.
+func (r PastRelease) Version() string {
+	if r.Number == "" {
+		return r.Commit
 	}
+	return r.Number + "+" + r.Commit
 }
 
-// OldRelease is modmirror as it was at a commit.
-type OldRelease struct {
-	commit string
-	Bin    string
-}
+// HasRollbackWindow reports whether an upgrade from the last release opens a rollback window.
+func HasRollbackWindow() bool { return LastRelease.Level < catalog.NewestLevel }
 
 // oldBuilds maps a commit to a func() (string, error) that builds it once and returns the path of
 // the binary.
 var oldBuilds sync.Map
 
-// Release builds modmirror at the given commit.
-func Release(t *testing.T, want string) OldRelease {
+// Build compiles the release, and returns the path of its binary. The source is in the same
+// directory.
+func (r PastRelease) Build(t *testing.T) string {
 	t.Helper()
-	commit, err := findCommit(Path(), want)
+	commit, err := findCommit(Path(), r.Commit)
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	build, _ := oldBuilds.LoadOrStore(commit, sync.OnceValues(func() (string, error) { return buildCommit(commit) }))
+	build, _ := oldBuilds.LoadOrStore(commit, sync.OnceValues(func() (string, error) {
+		return buildCommit(commit, r.Version())
+	}))
 	bin, err := build.(func() (string, error))()
 	if err != nil {
 		t.Fatal(err)
 	}
-	return OldRelease{commit: commit, Bin: bin}
+	return bin
 }
 
 // findCommit returns the full hash of a commit of the clone in dir.
@@ -93,7 +97,7 @@ func gitOutput(dir string, args ...string) ([]byte, error) {
 	return out, err
 }
 
-func buildCommit(commit string) (bin string, err error) {
+func buildCommit(commit, version string) (bin string, err error) {
 	tree, err := gitOutput(Path(), "archive", "--format=tar", commit)
 	if err != nil {
 		return "", err
@@ -108,7 +112,7 @@ func buildCommit(commit string) (bin string, err error) {
 	bin = filepath.Join(dir, "modmirror")
 	cmd := exec.Command("go", "build", "-trimpath", "-buildvcs=false",
 		"-gcflags=all=-dwarf=false", "-gcflags=modmirror/...=-l -dwarf=false", "-gcflags=std=",
-		"-ldflags", "-w -X main.version=old", "-o", bin, "./cmd/modmirror")
+		"-ldflags", "-w -X main.version="+version, "-o", bin, "./cmd/modmirror")
 	cmd.Dir = dir
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := cmd.CombinedOutput(); err != nil {

@@ -13,17 +13,15 @@ import (
 func TestHelmRollbackLosesNothing(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
-	harness.ForRollbacks(t, func(t *testing.T, commit string, _ bool) {
-		release := releaseDir(commit)
-		must(t, manageImages("import", filepath.Join(release, "image.oci.tar")))
+	release := releaseDir(harness.LastRelease.Commit)
+	must(t, manageImages("import", filepath.Join(release, "image.oci.tar")))
 
-		for name, pods := range map[string]int{"one pod": 1, "three pods": 3} {
-			t.Run(name, func(t *testing.T) {
-				t.Parallel()
-				testRollback(newSite(t), release, pods)
-			})
-		}
-	})
+	for name, pods := range map[string]int{"one pod": 1, "three pods": 3} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			testRollback(newSite(t), release, pods)
+		})
+	}
 }
 
 // testRollback goes from a release to the current one and back. A single pod, whose rollout is

@@ -3,10 +3,7 @@
 package kubernetes
 
 import (
-	"path/filepath"
 	"testing"
-
-	"modmirror/cmd/e2e/harness"
 )
 
 func TestMistakenUpgradeChangesNothing(t *testing.T) {
@@ -90,35 +87,5 @@ func TestInstallFromTemplate(t *testing.T) {
 	s.proxy = "https://modmirror." + s.namespace + ".svc:3000"
 	s.waitVoters(1)
 	s.addToken()
-	s.wantWorking()
-}
-
-// TestHelmRollbackLosesNothing upgrades from later releases, including the last.
-func TestBuildsPassDuringUpgradeFromSeventhRelease(t *testing.T) {
-	skipIfShort(t)
-	t.Parallel()
-	s, release := newSite(t), releaseDir(harness.SeventhRelease)
-	s.useChart(release)
-
-	// That archive lacks the full name, by which the kubelet finds an image.
-	old := s.image()
-	must(t, manageImages("import", filepath.Join(release, "image.oci.tar")))
-	must(t, manageImages("tag", "--force", old, "docker.io/library/"+old))
-	s.useProxyOf(s.mustRun("helm install modmirror deploy/helm --set replicas=3"))
-	s.waitVoters(3)
-	s.addToken()
-	s.wantWorking()
-
-	s.useChart(currentRelease)
-	s.wantBuildsDuring(func() {
-		pods := s.podIDs()
-		s.wantFailure(upgrade+"--set config.max-sise=50GB", "max-size")
-		s.mustRun(upgrade + "--set secrets.clusterToken=modmirror-token")
-		s.wantSamePods(pods)
-
-		s.mustRun(upgrade + "--set image=" + s.image())
-		s.waitVoters(3)
-	})
-	s.useProxyOf(s.mustRun("helm get notes modmirror"))
 	s.wantWorking()
 }

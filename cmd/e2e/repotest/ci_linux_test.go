@@ -16,7 +16,7 @@ import (
 // fakeMake has five stages, and prints each one in place of running it.
 const fakeMake = `case $* in
 *list-stages) echo check test long+s3 slow ;;
-*list-releases) echo 5844b85 ;;
+*last-release) echo 5844b85 ;;
 -*) ;;
 *) echo "made $1"; [ "$1" != "$FAILING" ] ;;
 esac`

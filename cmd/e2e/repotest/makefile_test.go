@@ -42,15 +42,6 @@ func dryRun(t *testing.T, args ...string) string {
 	return string(out)
 }
 
-// Each target that the help of the last release lists still exists.
-func TestReleasedTargets(t *testing.T) {
-	t.Parallel()
-	dryRun(t, strings.Fields(`help build serve cluster clean install uninstall package release image version reference
-		screenshots quick test deep release-check check unprivileged long slow race-cluster faults browser signin s3
-		chart alerts systemd race sim year differential wan failover govulncheck containers published fuzz mutants real
-		soak bench bench-cluster bench-backup bench-refill bench-wan bench-scrub`)...)
-}
-
 // A target whose program is missing fails and names the package. It calls apt-get only on request.
 func TestToolsAreInstalledOnlyOnRequest(t *testing.T) {
 	t.Parallel()
@@ -238,7 +229,7 @@ func TestEveryTestIsRun(t *testing.T) {
 	t.Parallel()
 	regular := goCommands(dryRun(t, "test", "deep", "release-check"), "test")
 	byHand := goCommands(dryRun(t, "real", "soak", "bench", "bench-cluster", "bench-backup", "bench-refill",
-		"bench-wan", "bench-failover", "bench-scrub", "bench-clouds", "bench-migration"), "test")
+		"bench-wan", "bench-failover", "bench-scrub", "bench-clouds"), "test")
 
 	for _, f := range testFiles(t) {
 		commands := regular

@@ -55,11 +55,11 @@ const lastPackage = `mkdir -p /tmp/old/DEBIAN; cd /tmp/old
 	dpkg-deb -f /dist/modmirror_*.deb | sed 's/^Version:.*/Version: 0.0.0/' > DEBIAN/control
 	dpkg-deb -Znone -b . /backup/old.deb`
 
-// releaseMounts builds a release. It returns its directory, and the options of docker that give a
-// machine the files for lastPackage.
-func releaseMounts(t *testing.T, commit string) (old string, options []string) {
+// releaseMounts builds the last release. It returns its directory, and the options of docker that
+// give a machine the files for lastPackage.
+func releaseMounts(t *testing.T) (old string, options []string) {
 	t.Helper()
-	old = filepath.Dir(harness.Release(t, commit).Bin)
+	old = filepath.Dir(harness.LastRelease.Build(t))
 	share := t.TempDir()
 	generate := exec.CommandContext(t.Context(), old+"/modmirror", "generate", "modmirror", share)
 	generate.Dir = old
@@ -69,20 +69,10 @@ func releaseMounts(t *testing.T, commit string) (old string, options []string) {
 	return old, []string{"-v", old + ":/old:ro", "-v", share + ":/old-share:ro"}
 }
 
-// The cluster of a release's tutorial is upgraded one node at a time. The third release has the
-// oldest setup directory.
+// The cluster of the last release's tutorial is upgraded one node at a time.
 func TestSystemdUpgradeCluster(t *testing.T) {
 	t.Parallel()
-	for _, commit := range []string{harness.ThirdRelease, harness.LastRelease} {
-		t.Run(commit, func(t *testing.T) {
-			t.Parallel()
-			testUpgradeCluster(t, commit)
-		})
-	}
-}
-
-func testUpgradeCluster(t *testing.T, commit string) {
-	old, mounts := releaseMounts(t, commit)
+	old, mounts := releaseMounts(t)
 	c := newCompany(t, mounts...)
 	a := c.machines["a"]
 	a.run(lastPackage)

@@ -89,15 +89,16 @@ func (m *machine) removed() {
 	}
 }
 
-// The binary and the unit of the release, with its dynamic user, are upgraded with their settings and data.
+// A node that still has the unit of the first release, with its dynamic user, is upgraded with its
+// settings and data.
 func TestSystemdUpgrade(t *testing.T) {
 	t.Parallel()
-	old := harness.Release(t, harness.FirstRelease)
+	old := filepath.Dir(harness.LastRelease.Build(t))
+	units := harness.Path("cmd", "e2e", "systemd", "testdata")
 	boot := func(t *testing.T, options ...string) *machine {
-		m := newInstallSite(t).boot("a.example.com", append(options, "-v", filepath.Dir(old.Bin)+":/old:ro")...)
+		m := newInstallSite(t).boot("a.example.com", append(options, "-v", old+":/old:ro", "-v", units+":/units:ro")...)
 		m.run(`mkdir /etc/modmirror; cd /etc/modmirror; /old/modmirror cluster token --new > cluster-token; chmod 600 cluster-token
 			printf 'listen: ":3000"\npeer-listen: localhost:3001\n' > modmirror.yaml`)
-		m.run("grep -v ^PrivateUsers /old/deploy/systemd/modmirror.service > /tmp/modmirror.service") // a container cannot provide private users
 		return m
 	}
 	check := func(m *machine, upgrade func()) {
@@ -107,22 +108,22 @@ func TestSystemdUpgrade(t *testing.T) {
 		before := m.run(settingsDigest)
 		upgrade()
 		m.run(settingsDigest, before)
-		m.run("systemctl is-enabled modmirror; systemctl show -p StatusText modmirror", "=serving") // the release reports no status
+		m.run("systemctl is-enabled modmirror; systemctl show -p StatusText modmirror", "=serving") // the old unit gets no status
 		m.waitServing(harness.App)
 		m.run("cd /etc/modmirror; chgrp modmirror modmirror.yaml; chmod 640 modmirror.yaml; " + restoreAsRoot)
 		m.waitServing(harness.App)
 	}
 	t.Run("from a package", func(t *testing.T) {
 		m := boot(t)
-		// The release has no packaging, so its files replace those in the current package.
+		// The old binary and unit replace those in the current package.
 		m.run(`dpkg-deb -R modmirror_*.deb /tmp/old; cd /tmp/old; rm DEBIAN/md5sums; cp /old/modmirror usr/bin/
-			sed s,/usr/local/,/usr/, /tmp/modmirror.service > usr/lib/systemd/system/modmirror.service
+			sed s,/usr/local/,/usr/, /units/dynamic-user.service > usr/lib/systemd/system/modmirror.service
 			sed -i 's/^Version:.*/Version: 0.0.0/' DEBIAN/control; dpkg-deb -Znone -b . ../old.deb; dpkg -i ../old.deb`)
 		check(m, func() { m.install("Restarting modmirror") })
 	})
 	t.Run("installed by hand, with a data disk", func(t *testing.T) {
 		m := boot(t, "-v", "/var/lib/private/modmirror")
-		m.run("install /old/modmirror /usr/local/bin/; install -m 644 /tmp/modmirror.service /etc/systemd/system/")
+		m.run("install /old/modmirror /usr/local/bin/; install -m 644 /units/dynamic-user.service /etc/systemd/system/modmirror.service")
 		check(m, func() {
 			const advice = `rm /etc/.*restart modmirror`
 			m.run(regexp.MustCompile(advice).FindString(m.install(advice)))

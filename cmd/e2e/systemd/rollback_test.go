@@ -3,6 +3,7 @@
 package systemd
 
 import (
+	"regexp"
 	"runtime"
 	"testing"
 
@@ -13,11 +14,7 @@ import (
 // versions and revocations of both releases.
 func TestSystemdRollback(t *testing.T) {
 	t.Parallel()
-	harness.ForRollbacks(t, testRollback)
-}
-
-func testRollback(t *testing.T, commit string, hasWindow bool) {
-	_, mounts := releaseMounts(t, commit)
+	_, mounts := releaseMounts(t)
 	s := newInstallSite(t)
 	m := s.boot("a.example.com", mounts...)
 
@@ -29,7 +26,7 @@ func testRollback(t *testing.T, commit string, hasWindow bool) {
 
 	m.install("Restarting modmirror")
 	finalized := "^nothing is left to do"
-	if hasWindow {
+	if harness.HasRollbackWindow() {
 		m.waitFor("modmirror cluster status || true", "^a rollback is possible until")
 		finalized = "^done"
 	}
@@ -39,7 +36,7 @@ func testRollback(t *testing.T, commit string, hasWindow bool) {
 
 	s.Upstream.Down(true) // from here on, only stored data can answer
 	m.run(s.stepOf("upgrade.md", "Roll back", 0))
-	m.waitFor("modmirror status", "^modmirror +old")
+	m.waitFor("modmirror status", "^modmirror +"+regexp.QuoteMeta(harness.LastRelease.Version()))
 	m.waitServing(harness.App)
 	m.waitServing(newApp)
 	m.run("systemctl is-enabled modmirror; modmirror audit", "token revoke.*leaked")

@@ -47,7 +47,7 @@ func benchElectionsOnBusyCores(t *testing.T) {
 
 // compareElections runs all cases side by side, each also with the last release.
 func compareElections(t *testing.T, lasts time.Duration, clusters int, cases ...electionCase) {
-	older := harness.Release(t, harness.LastRelease).Bin
+	older := harness.LastRelease.Build(t)
 	var running sync.WaitGroup
 
 	// The samples are filled when the clusters end. An empty bin stands for this release.
@@ -76,7 +76,7 @@ func compareElections(t *testing.T, lasts time.Duration, clusters int, cases ...
 	}
 	running.Wait()
 
-	harness.WriteTable(os.Stdout, harness.LastRelease, "modmirror", rows)
+	harness.WriteTable(os.Stdout, harness.LastRelease.Commit, "modmirror", rows)
 }
 
 // count starts the cluster, and returns by how much its term rises, and the seconds without a leader.
