@@ -215,10 +215,12 @@ func TestRetractionsOfWaitingFixCount(t *testing.T) {
 
 func TestListReadsNoGoModOfOldFix(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newSecurityRelease(t, "fix lib@v1.1.0 old@v1.0.0")
+		// A list stores the go.mod of the latest version, so the fix must be an earlier one.
+		g := newSecurityRelease(t, "fix lib@v1.1.0 old@v1.0.0", "lib@v1.2.0")
 		g.age()
 
 		g.want(libPath+"@v/list", 200, "v1.1.0")
+		synctest.Wait()
 		if n := g.up.Count(libPath+"@v/v1.1.0.mod") + g.up.Count("/example.com/old/@v/v1.0.0.mod"); n > 0 {
 			t.Errorf("the upstream got %d requests for go.mod files, want none", n)
 		}
