@@ -99,7 +99,7 @@ func TestNoCommandSendsAPrivateNameToAPublicSource(t *testing.T) {
 
 	g.WantContains(outputs["warm "+onlyInGoEnv.Path], "exit code 0", "skipped "+onlyInGoEnv.String())
 	g.WantContains(outputs["export "+onlyInGoEnv.Path], "exit code 1", "GOPRIVATE")
-	g.WantContains(outputs["waiver request "+onlyInGoEnv.Path], "exit code 1", "GONOPROXY=none")
+	g.WantContains(outputs["waiver request "+onlyInGoEnv.Path], "exit code 1", "matches your GOPRIVATE")
 	g.WantContains(outputs["waiver request "+served.Path], "exit code 0")
 	g.WantContains(g.wantExit(exitOK, "warm", served.String(), "--data-dir", g.Data), "0 failed")
 	g.WantContains(g.export(exitOK, "served.tar", served.String(), "--with-private=*"), "of which 1 private")

@@ -12,7 +12,7 @@ import (
 // errNoProxy is the result for a module that a run must not name to the mirror. The mirror would
 // take it for public, and pass its name on to the upstream and the checksum database.
 var errNoProxy = &versionError{text: "it matches your GOPRIVATE or GONOPROXY, and the mirror does not serve it " +
-	"as a private module; give it a `match` entry under `private`, or take it out of GONOPROXY if it is public"}
+	"as a private module; give it a `match` entry under `private`, or take it out of that list if it is public"}
 
 // checkNoProxy returns errNoProxy if a module must not be requested. See [Config.NoProxy].
 func (c *Config) checkNoProxy(modulePath string) error {

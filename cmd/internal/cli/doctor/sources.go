@@ -67,7 +67,7 @@ func (c *checker) checkModuleProxy(ctx context.Context, endpoint *upstream.Endpo
 		return
 	}
 	if module.MatchPrefixPatterns(c.NoProxy, c.Module) {
-		c.add(Warn, "upstream", "name another module with --module, or set GONOPROXY=none if it is public",
+		c.add(Warn, "upstream", "name another module with --module, or take it out of that list if it is public",
 			"%s was not queried: %s matches your GOPRIVATE or GONOPROXY", endpoint, c.Module)
 		return
 	}

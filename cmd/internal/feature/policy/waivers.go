@@ -161,7 +161,7 @@ func (s Waivers) Ask(r api.Request, body api.WaiverRequest) (api.Waiver, error) 
 
 	if body.NoProxy && !s.Private.IsHidden(mv.Path) {
 		return api.Waiver{}, artifact.BadRequest("the module matches your GOPRIVATE or GONOPROXY, so your go command " +
-			"does not get it from this mirror; if it is public, repeat the command with GONOPROXY=none")
+			"does not get it from this mirror; if it is public, take it out of that list")
 	}
 
 	if !r.Caller.Admin {
