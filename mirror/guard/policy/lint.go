@@ -35,7 +35,7 @@ func (p *parser) lint(n *yaml.Node, r *rule, patterns, except []names.Pattern) {
 			r.waivedRule)
 	}
 	kind := strings.ToLower(r.waivedRule)
-	waivesKind := keysOf[kind] != nil || kind == kindDefault
+	waivesKind := slices.Contains(waivableKinds(), kind)
 	if waivesKind && !slices.ContainsFunc(p.rules, func(r *rule) bool { return r.kind == kind }) {
 		p.warn(n, fmt.Sprintf("the waiver has no effect, because there is no %s rule", kind))
 	}

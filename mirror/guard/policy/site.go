@@ -33,7 +33,11 @@ func ForSite(text string, isVisible func(names.Pattern) bool) (string, error) {
 	for _, key := range []string{"rules", "waivers"} {
 		if list := valueOf(root, key); list != nil {
 			list.Content = slices.DeleteFunc(list.Content, func(rule *yaml.Node) bool {
-				return !adaptForSite(rule, isVisible)
+				kind := waiverKind
+				if key == "rules" {
+					kind, _ = findKind(rule) // ParseStored has found it too
+				}
+				return !adaptForSite(rule, kind, isVisible)
 			})
 		}
 	}
@@ -70,8 +74,8 @@ func valueOf(mapping *yaml.Node, key string) *yaml.Node {
 
 // adaptForSite rewrites a rule or waiver in place for another site, and reports whether it should
 // be sent at all.
-func adaptForSite(rule *yaml.Node, isVisible func(names.Pattern) bool) bool {
-	if valueOf(rule, kindHold) != nil {
+func adaptForSite(rule *yaml.Node, kind ruleKind, isVisible func(names.Pattern) bool) bool {
+	if kind.staysAtCentre {
 		return false
 	}
 
@@ -81,15 +85,9 @@ func adaptForSite(rule *yaml.Node, isVisible func(names.Pattern) bool) bool {
 	if feed := valueOf(rule, kindAdvisories); feed != nil {
 		source := new(nodeDecoder).text(feed, maxValue)
 		*feed = scalar(advisory.SignedSource(source))
-		return true
 	}
 
-	for _, kind := range []string{kindDeny, kindAllow, kindWaiver} {
-		if patterns := valueOf(rule, kind); patterns != nil {
-			return keepPatterns(patterns, isVisible) > 0
-		}
-	}
-	return valueOf(rule, kindLicences) != nil
+	return kind.coversAll || keepPatterns(valueOf(rule, kind.name), isVisible) > 0
 }
 
 // keepPatterns filters the patterns in n using the keep function, and returns how many remain.

@@ -35,7 +35,7 @@ func isUsableID(id string) bool {
 	if !strings.Contains(id, "-") || strings.ContainsAny(id, ", ") || len(id) > maxContact {
 		return false
 	}
-	return waivableRuleName.MatchString(id) && plausibleRuleName.MatchString(id) && !strings.EqualFold(id, BlockRule)
+	return isWaivable(id) && plausibleRuleName.MatchString(id) && !strings.EqualFold(id, BlockRule)
 }
 
 // exactKey returns a key that waives one specific deny rule or advisory, such as "deny
