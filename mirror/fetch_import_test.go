@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"io"
 	"testing"
 	"testing/synctest"
 
@@ -87,6 +88,27 @@ func TestBadVersionOfBatchFailsAlone(t *testing.T) {
 				t.Errorf("%s is not on a quorum", mv)
 			}
 			c.nodes[2].want(artifact.Request{Op: artifact.OpArtifact, Module: mv, Kind: artifact.Zip, CachedOnly: true}.Path(), 200, "")
+		}
+	})
+}
+
+func TestNewRuleHoldsForVersionThatIsBeingUploaded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newRuled(t)
+		offer := offerOf(g.up, helloV, g.up.Artifact(helloV, artifact.Zip))
+		zip := offer.Zip
+		body, sender := io.Pipe()
+		offer.Zip = body
+		go func() {
+			synctest.Wait() // the import has passed the rules, and waits for the zip
+			g.apply("rules: [{deny: example.com}]")
+			_, err := io.Copy(sender, zip)
+			sender.CloseWithError(err)
+		}()
+
+		err := fetch.NewImporter(g.fetcher, g.metrics.Answered).ImportOne(t.Context(), fetch.Upload{Offer: offer})
+		if !errors.As(err, new(*artifact.PolicyError)) {
+			t.Errorf("ImportOne = %v, want a refusal by the rule", err)
 		}
 	})
 }

@@ -168,24 +168,9 @@ type Upload struct {
 	Prove func(context.Context) (artifact.Record, error)
 }
 
-// ImportOne verifies and stores an uploaded version using [gate.Gate.Import]. It returns nil once
-// the version is committed.
+// ImportOne verifies and stores an uploaded version. It returns nil once the version is committed.
 func (im *Importer) ImportOne(ctx context.Context, u Upload) error {
-	endTurn := im.yieldToClients(ctx)
-	defer endTurn()
-
-	return im.runInSlot(ctx, func(ctx context.Context) error {
-		current, err := im.begin(ctx, u)
-		if err != nil {
-			return err
-		}
-		if err := im.fetcher.gate.Import(ctx, current, u.Offer); err != nil {
-			return err
-		}
-
-		im.fetcher.NotePublished(ctx, u.Module)
-		return nil
-	})
+	return im.importBatch(ctx, ctx, []Upload{u}, 1)[0] // no other version waits for it, so it needs no batchTime
 }
 
 // begin checks that the upload is allowed, and restores any of its blobs that are missing locally.

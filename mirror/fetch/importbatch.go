@@ -39,6 +39,11 @@ func (im *Importer) ImportBatch(ctx context.Context, uploads []Upload, jobs int)
 	batchCtx, cancel := context.WithTimeout(ctx, batchTime)
 	defer cancel()
 
+	return im.importBatch(ctx, batchCtx, uploads, jobs)
+}
+
+// importBatch begins to check versions until batchCtx ends, and commits those that have passed.
+func (im *Importer) importBatch(ctx, batchCtx context.Context, uploads []Upload, jobs int) []error {
 	batch := make([]batchItem, len(uploads))
 	fairshare.Each(len(batch), min(max(jobs, 1), MaxImports), func(i int) {
 		b := &batch[i]

@@ -58,18 +58,6 @@ func (g *Gate) ImportRecord(ctx context.Context, current artifact.Manifest) (art
 	return man, err
 }
 
-// Import imports a single version by calling [Gate.Stage] and then [Gate.PublishStaged].
-func (g *Gate) Import(ctx context.Context, current artifact.Manifest, o Offer) error {
-	s, err := g.Stage(ctx, current, o)
-	if err != nil {
-		return err
-	}
-	defer s.Release()
-
-	g.PublishStaged(ctx, []*Staged{s})
-	return s.Err
-}
-
 // Stage verifies the offered files that the current manifest lacks, and puts their blobs into the
 // store. The caller must release the result. A file that fails verification is neither reported nor
 // quarantined, because the operator sees the error and still has the original.
