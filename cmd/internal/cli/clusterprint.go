@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"modmirror/mirror/base/disk"
+	"modmirror/mirror/base/report/problem"
 	"modmirror/mirror/base/units"
 	"modmirror/replicate/cluster"
 )
@@ -143,12 +144,8 @@ func (v ClusterView) cells(m cluster.MemberView) map[string]string {
 	return cells
 }
 
-// nearNow is the maximum age of a timestamp that is printed as "now". Some slack is needed because
-// status reports from nodes are always a few seconds old.
-const nearNow = 10 * time.Second
-
 // IsNow reports whether t is so recent that it is printed as "now".
-func (v ClusterView) IsNow(t time.Time) bool { return !t.IsZero() && v.At.Sub(t) < nearNow }
+func (v ClusterView) IsNow(t time.Time) bool { return cluster.IsCurrent(v.At, t) }
 
 // completeColumn formats t for the COMPLETE column. A node is complete through time t if it has
 // replicated all data committed before t.
@@ -238,15 +235,15 @@ func (v ClusterView) briefState(m cluster.MemberView) string {
 	health := m.Health()
 	switch {
 	case health == cluster.Unreachable && m.Seen.IsZero():
-		return "unreachable"
+		return cluster.StateName(problem.Unreachable)
 	case health == cluster.Unreachable:
-		return "unreachable for " + v.age(m.Seen)
+		return cluster.StateName(problem.Unreachable) + " for " + v.age(m.Seen)
 	case health == cluster.NotReady:
-		return "not ready"
+		return cluster.StateName(problem.NotReady)
 	case health == cluster.ReadOnly:
-		return "read-only"
+		return cluster.StateName(problem.ReadOnly)
 	case m.Silent != "":
-		return "upstream down"
+		return cluster.StateName(problem.UpstreamDown)
 	}
 	return v.state(m)
 }

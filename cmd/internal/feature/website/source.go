@@ -190,30 +190,13 @@ func nodeCard(v cluster.View, member cluster.MemberView) web.Node {
 	return card
 }
 
-// maxCurrentAge is the maximum age at which a node's data is shown as current. It is longer than a
-// peer's status report normally takes to arrive.
-const maxCurrentAge = 15 * time.Second
-
 // completeness decides how to show a node or zone that has all changes up to time t. If t is
 // recent, the page just says that it is current. Otherwise the page shows t, in whole seconds.
 func completeness(now, t time.Time) (through time.Time, current bool) {
-	if !t.IsZero() && now.Sub(t) < maxCurrentAge {
+	if cluster.IsCurrent(now, t) {
 		return time.Time{}, true
 	}
 	return t.Truncate(time.Second), false
-}
-
-// cardLabels has the label of a node's card for the kinds of problems that have their own.
-var cardLabels = map[problem.Kind]string{
-	problem.Unreachable:  "unreachable",
-	problem.NotReady:     "not ready",
-	problem.Diverged:     "differs",
-	problem.ReadOnly:     "read-only",
-	problem.Quorum:       "read-only",
-	problem.UpstreamDown: "no upstream",
-	problem.Disk:         "disk low",
-	problem.Damage:       "damaged",
-	problem.MissingBlobs: "behind",
 }
 
 // healthOf renders the most severe problem of a member as a state, a short label and the reason.
@@ -238,7 +221,7 @@ func healthOf(found problem.List, m cluster.MemberView) (state layout.State, lab
 	if worst.Kind.Severity() == problem.Critical && worst.Kind != problem.Quorum { // without one, it still serves
 		state = layout.Bad
 	}
-	return state, cmp.Or(cardLabels[worst.Kind], "has problems"), reason
+	return state, cluster.StateName(worst.Kind), reason
 }
 
 // firstCommitTime is earlier than any real commit time. A timestamp before it belongs to an old

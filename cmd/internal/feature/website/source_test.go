@@ -63,7 +63,7 @@ func TestCardOfMember(t *testing.T) {
 			t.Errorf("%v away is shown as %v, want %v", m.RTT, got, want)
 		}
 	}
-	for ago, now := range map[time.Duration]bool{0: true, maxCurrentAge - time.Second: true, maxCurrentAge + time.Second: false, time.Hour: false} {
+	for ago, now := range map[time.Duration]bool{0: true, cluster.MaxCurrentAge - time.Second: true, cluster.MaxCurrentAge + time.Second: false, time.Hour: false} {
 		m.Complete = time.Now().Add(-ago)
 		if c := nodeCard(v, m); c.Current != now || c.Complete.IsZero() != now {
 			t.Errorf("complete through %v ago is shown as %v, now: %v", ago, c.Complete, c.Current)
