@@ -215,9 +215,10 @@ func (p *simPassing) longOutage() {
 		}
 		limit := min(max(known-delay, laterWait), firstWait)
 		if how == simCutBody && delay < 10*time.Second {
-			// The first three zips may break before their node knows of the outage. Such a zip is requested
-			// without Range for another half of a retry window. Later ones must end sooner.
-			limit = retry.DefaultWindow*3/2 + laterWait
+			// The first three zips may break before their node knows of the outage, and are retried for
+			// longer. Their clients must still get a response before a load balancer gives up.
+			const balancerTimeout = 60 * time.Second
+			limit = balancerTimeout
 		}
 
 		clients.Go(func() {
