@@ -30,9 +30,9 @@ func TestErrorsNameTheirCause(t *testing.T) {
 	for file, want := range map[string]string{
 		"zone: a\nprivate:\n  - *.a.example\n":           "line 3: did not find expected alphabetic or numeric character; quote",
 		"zone: a\nprivate: [*a]\n":                       "line 2: unknown anchor 'a' referenced; quote",
-		"private:\n\t- a.example\n":                      "not with tabs",
-		"zone: a\nprivate: [\"a\\.example\"]\n":          "single quotes",
-		"zone: a\nlisten:a\noffline: true\n":             `line 2: could not find expected ':'; write "key: value"`,
+		"private:\n\t- a.example\n":                      "spaces only",
+		"zone: a\nprivate: [\"a\\.example\"]\n":          "line 2: found unknown escape character",
+		"zone: a\nlisten:a\noffline: true\n":             `line 2: could not find expected ':'`,
 		"private:\n- a.example\n- !a.example/oss\n":      ":3: YAML reads a value that begins with !",
 		"zone: &a x\ndata-dir: *a\n":                     ":2: *a is a YAML alias",
 		"list-ttl: 1M\n":                                 `:1: list-ttl: "1M": the unit M can mean minutes or months`,

@@ -10,7 +10,8 @@ import (
 
 var yamlLine = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^line (\d+): `) })
 
-// yamlCause describes a common YAML syntax mistake and how to fix it.
+// yamlCause describes a syntax mistake that the values of our files invite, and how to fix it. Module
+// patterns begin with *, version ranges with >, and IPv6 addresses with [.
 type yamlCause struct {
 	line *regexp.Regexp // matches a line with the mistake
 	hint string
@@ -19,44 +20,12 @@ type yamlCause struct {
 var yamlCauses = sync.OnceValue(func() []yamlCause {
 	return []yamlCause{
 		{
-			line: regexp.MustCompile(`^[ -]*\t`),
-			hint: "indent with spaces, not with tabs",
-		},
-		{
-			line: regexp.MustCompile(`^ *\x{a0}|[:-]\x{a0}`),
-			hint: "replace the no-break spaces with spaces",
-		},
-		{
-			line: regexp.MustCompile("^```"),
-			hint: "remove the ``` of Markdown",
-		},
-		{
-			line: regexp.MustCompile(`"[^"]*\\[^"]*"`),
-			hint: "a backslash in double quotes begins an escape; use single quotes",
-		},
-		{
-			line: regexp.MustCompile(`\{\{`),
-			hint: "fill in the {{ template }}, or quote the value",
-		},
-		{
 			line: regexp.MustCompile("(^ *- +|: +|[\\[{,] *)([*@`%&!]|[>|] *[=v\\d])"),
 			hint: "quote a value that begins with * > | ! & % or @",
 		},
 		{
 			line: regexp.MustCompile(`: +\[[^\]]*\][^\s,}]`),
 			hint: "quote a value that begins with [",
-		},
-		{
-			line: regexp.MustCompile(`^[ -]*[\w-]+(:[^\s/]| *=)`),
-			hint: `write "key: value", with a colon and a space`,
-		},
-		{
-			line: regexp.MustCompile(`^[ -]*[\w-]+: +[^\s"'{\[#][^#]*:( |$)`),
-			hint: "quote a value that has a colon before a space or at its end",
-		},
-		{
-			line: regexp.MustCompile(`^[^"'#]*("[^"]*|'[^']*)$`),
-			hint: "close the quote",
 		},
 	}
 })
