@@ -20,8 +20,8 @@ var ErrTooLarge = errors.New("the file is too large")
 // Read returns a text file of at most limit bytes as UTF-8, without a byte-order mark. The file may
 // be a pipe. Errors are of type [*fs.PathError], and never quote the contents.
 //
-// If [Decode] rejects the contents, Read returns them unchanged, because formats such as PEM and
-// netrc tolerate stray bytes. The parser of a strict format calls Decode for the error.
+// Contents that pass [CheckEncoding] but not [Decode] are returned unchanged, because formats such as
+// PEM and netrc tolerate stray bytes. The parser of a strict format calls Decode for the error.
 func Read(name string, limit int64) ([]byte, error) {
 	f, err := os.Open(name)
 	if err != nil {
@@ -40,6 +40,9 @@ func ReadStream(name string, r io.Reader, limit int64) ([]byte, error) {
 	}
 	if bounded.IsTooLarge(err) {
 		err = fmt.Errorf("%w: it has more than %s", ErrTooLarge, units.FormatSize(limit))
+	}
+	if err == nil {
+		err = CheckEncoding(data)
 	}
 	if err != nil {
 		return nil, &fs.PathError{Op: "read", Path: name, Err: err}

@@ -3,27 +3,60 @@
 package textfile
 
 import (
-	"encoding/binary"
+	"bytes"
 	"errors"
 	"fmt"
+	"io"
 	"strings"
 	"unicode"
-	"unicode/utf16"
 	"unicode/utf8"
+
+	encoding "golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
 )
 
-// Decode converts the contents of a text file to a string. It accepts UTF-8, and also UTF-16, which
-// some Windows editors and shells write. An error is worded to follow "filename:". It begins with
-// the line number if there is one, and quotes at most one character of the text.
+// NewReader returns the text of r without its byte-order mark. It converts UTF-16, which some Windows
+// editors and shells write with a mark, to UTF-8. All other bytes pass unchanged.
+func NewReader(r io.Reader) io.Reader {
+	return transform.NewReader(r, encoding.BOMOverride(transform.Nop))
+}
+
+// ToUTF8 is like [NewReader], for text in memory.
+func ToUTF8(data []byte) string {
+	var text strings.Builder
+	_, _ = io.Copy(&text, NewReader(bytes.NewReader(data))) // damaged UTF-16 yields U+FFFD, not an error
+	return text.String()
+}
+
+// IsUTF16 reports whether data begins with the byte-order mark of UTF-16.
+func IsUTF16(data []byte) bool {
+	return bytes.HasPrefix(data, []byte("\xff\xfe")) || bytes.HasPrefix(data, []byte("\xfe\xff"))
+}
+
+var errEncoding = errors.New("the text is in UTF-32, or in UTF-16 without a byte-order mark; save the file as UTF-8")
+
+// CheckEncoding returns an error if a file that begins with start is in an encoding in which not even
+// ASCII can be read. Four bytes are enough.
+func CheckEncoding(start []byte) error {
+	text := ToUTF8(start[:min(len(start), 4)])
+	if strings.Contains(text[:min(len(text), 2)], "\x00") {
+		return errEncoding
+	}
+	return nil
+}
+
+// Decode converts the contents of a text file to a string, like [ToUTF8], and checks that it is text.
+// An error is worded to follow "filename:". It begins with the line number if there is one, and
+// quotes at most one character of the text.
 func Decode(data []byte) (string, error) {
-	text, isUTF16 := DecodeUTF16(data)
-	if !isUTF16 {
-		text = string(data)
-	} else if len(data)%2 != 0 {
+	if err := CheckEncoding(data); err != nil {
+		return "", fmt.Errorf("1: %w", err)
+	}
+	if IsUTF16(data) && len(data)%2 != 0 {
 		return "", errors.New(" it is UTF-16, and its last character is truncated")
 	}
-	text = strings.TrimPrefix(text, "\ufeff")
 
+	text := ToUTF8(data)
 	for i, line := 0, 1; i < len(text); {
 		r, n := utf8.DecodeRuneInString(text[i:])
 		if r == utf8.RuneError && n == 1 {
@@ -40,29 +73,4 @@ func Decode(data []byte) (string, error) {
 	}
 
 	return text, nil
-}
-
-// DecodeUTF16 decodes data as UTF-16, or returns false if data is in another encoding. It
-// recognizes UTF-16 by a byte-order mark, or by the zero byte of the first character (YAML 1.2,
-// section 5.2). It keeps the mark, and ignores a leftover byte at the end.
-//
-// The decoder of golang.org/x/text is not used, because it cannot detect UTF-16 without a mark.
-func DecodeUTF16(data []byte) (text string, ok bool) {
-	var order binary.ByteOrder
-	switch {
-	case len(data) < 2:
-		return "", false
-	case data[0] == 0xff && data[1] == 0xfe, data[0] != 0 && data[1] == 0:
-		order = binary.LittleEndian
-	case data[0] == 0xfe && data[1] == 0xff, data[0] == 0 && data[1] != 0:
-		order = binary.BigEndian
-	default:
-		return "", false
-	}
-
-	units := make([]uint16, len(data)/2)
-	for i := range units {
-		units[i] = order.Uint16(data[2*i:])
-	}
-	return string(utf16.Decode(units)), true
 }

@@ -2,7 +2,6 @@ package advisory
 
 import (
 	"bufio"
-	"bytes"
 	"cmp"
 	"context"
 	"crypto/sha256"
@@ -16,7 +15,6 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"modmirror/mirror/base/bounded"
 	"modmirror/mirror/base/textfile"
 )
 
@@ -25,7 +23,6 @@ const (
 	maxFeed     = 512 << 20
 	maxUnpacked = 4 << 30
 	maxEntry    = 16 << 20
-	maxUTF16    = 4 << 20
 	maxVulnDB   = 32 << 20 // a Go vulnerability database is kept in memory
 )
 
@@ -130,55 +127,22 @@ func isJSON(name string) bool {
 	return strings.EqualFold(path.Ext(name), ".json") && !strings.HasPrefix(path.Base(name), ".")
 }
 
-var errPartialUTF16 = errors.New("cannot read all of this UTF-16 file; save it as UTF-8")
-
-// Byte order marks.
-const (
-	bomUTF8    = "\xef\xbb\xbf"
-	bomUTF16LE = "\xff\xfe"
-	bomUTF16BE = "\xfe\xff"
-)
-
-// asUTF8 returns the text of r without a byte order mark, converted from UTF-16 if necessary.
-func asUTF8(r *bufio.Reader) (io.Reader, error) {
-	mark, _ := r.Peek(len(bomUTF8))
-	switch {
-	case string(mark) == bomUTF8:
-		_, _ = r.Discard(len(bomUTF8))
-
-	case bytes.HasPrefix(mark, []byte(bomUTF16LE)), bytes.HasPrefix(mark, []byte(bomUTF16BE)):
-		b, err := bounded.ReadAll(r, maxUTF16)
-		if bounded.IsTooLarge(err) {
-			return nil, errPartialUTF16
-		}
-		if err != nil {
-			return nil, errors.Join(err, errPartialUTF16)
-		}
-
-		text, err := textfile.Decode(b)
-		if err != nil {
-			return nil, err
-		}
-		return strings.NewReader(text), nil
-	}
-	return r, nil
-}
-
 // readJSON adds entries and arrays of entries to the index, decoding one entry at a time.
 //
 // Entries without an ID get defaultID, which is the name of their file in a zip. The OpenSSF
 // publishes new malware reports as MAL-0000-*.json, and assigns their IDs only later.
 func (x *Index) readJSON(ctx context.Context, r *bufio.Reader, defaultID string) error {
-	text, err := asUTF8(r)
-	if err != nil {
+	start, _ := r.Peek(4) // any error recurs on the next read
+	if err := textfile.CheckEncoding(start); err != nil {
 		return err
 	}
 
-	limited := &io.LimitedReader{R: text}
+	limited := &io.LimitedReader{R: textfile.NewReader(r)}
 	dec := json.NewDecoder(limited)
 	inArray := false
 	entryNumber := 1
 	for ctx.Err() == nil {
+		var err error
 		limited.N = maxEntry
 		if dec.More() && (inArray || !atArray(dec)) {
 			err = x.readEntry(dec, defaultID)

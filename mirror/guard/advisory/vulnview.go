@@ -102,10 +102,7 @@ func (db *vulnDB) decode(u *unpacker, file string, into any) error {
 		return errTooLarge
 	}
 
-	if text, err := textfile.Decode(data); err == nil {
-		data = []byte(text)
-	}
-	return json.Unmarshal(data, into)
+	return json.Unmarshal([]byte(textfile.ToUTF8(data)), into)
 }
 
 // vulnView is a vulnerability database as one client sees it.

@@ -72,11 +72,7 @@ func contentOf(data []byte) content {
 		return c
 	}
 
-	text, isUTF16 := textfile.DecodeUTF16(data)
-	if !isUTF16 {
-		text = string(data)
-	}
-	text = strings.ToValidUTF8(text, " ")
+	text := strings.ToValidUTF8(textfile.ToUTF8(data), " ")
 
 	c, longestRemark := scan(usualScanner(), text)
 	const shortestLicence = 40 // words

@@ -38,7 +38,7 @@ func (s SSH) Check() error {
 		n, _ := f.Read(start) // ssh reports a file that is empty or unreadable
 		f.Close()
 
-		if _, isUTF16 := textfile.DecodeUTF16(start[:n]); isUTF16 {
+		if textfile.IsUTF16(start[:n]) || textfile.CheckEncoding(start[:n]) != nil {
 			return fmt.Errorf("%s is UTF-16, which ssh cannot read: save it as UTF-8 with Unix line endings", name)
 		}
 	}

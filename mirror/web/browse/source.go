@@ -48,8 +48,7 @@ func (m *Module) readSource(f File, page int) (*Source, int, error) {
 
 	in := bufio.NewReaderSize(r, maxLine)
 	head, _ := in.Peek(sniffLen) // any error recurs on the next read and is handled there
-	isUTF16 := bytes.HasPrefix(head, []byte("\xff\xfe")) || bytes.HasPrefix(head, []byte("\xfe\xff"))
-	if isUTF16 {
+	if textfile.IsUTF16(head) {
 		data, _ := m.ReadFile(f.Name, maxPage) // a file too large to decode is treated as binary
 		if text, err := textfile.Decode(data); err == nil && text != "" {
 			in = bufio.NewReaderSize(strings.NewReader(text), maxLine)
