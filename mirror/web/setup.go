@@ -4,6 +4,7 @@ import (
 	"net/http"
 	"strings"
 
+	"modmirror/mirror/base/printable"
 	"modmirror/mirror/web/layout"
 )
 
@@ -36,7 +37,7 @@ func (p *Page) setup(r *http.Request) setup {
 	served := p.config.Entries.Served()
 	bypassingLists := "GOPRIVATE and GONOPROXY"
 	if key := p.config.GOSUMDB(r.Context()); key != "" {
-		s.Lines = append(s.Lines, "go env -w GOSUMDB="+shellQuote(key))
+		s.Lines = append(s.Lines, "go env -w GOSUMDB="+printable.Shell(key))
 		s.Undo += " GOSUMDB"
 		s.SetsSumDB = true
 		bypassingLists = "GOPRIVATE, GONOPROXY and GONOSUMDB"
@@ -61,19 +62,9 @@ func (p *Page) setup(r *http.Request) setup {
 func skipLookups(patterns string) string {
 	const start = `go env -w "GONOSUMDB=$(go env GONOSUMDB),`
 	if strings.ContainsAny(patterns, "$`\"\\!") {
-		return start + `"` + shellQuote(patterns)
+		return start + `"` + printable.Shell(patterns)
 	}
 	return start + patterns + `"`
-}
-
-// shellQuote quotes s as one word for a shell.
-func shellQuote(s string) string {
-	const safe = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789./,-_~+"
-	needsQuotes := func(r rune) bool { return !strings.ContainsRune(safe, r) }
-	if !strings.ContainsFunc(s, needsQuotes) {
-		return s
-	}
-	return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
 }
 
 // setupText returns the plain-text front page for clients such as curl.

@@ -10,6 +10,7 @@ import (
 
 	"modmirror/cmd/internal/cli/setup"
 	"modmirror/cmd/internal/config"
+	"modmirror/mirror/base/printable"
 )
 
 const defaultSetupDir = "modmirror-setup"
@@ -92,7 +93,7 @@ func quotePath(path string) string {
 	if strings.HasPrefix(path, "-") {
 		path = "./" + path
 	}
-	return setup.Quote(path)
+	return printable.Shell(path)
 }
 
 func printOtherMachines(w io.Writer, dir string, hosts []string) {

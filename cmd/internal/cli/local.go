@@ -22,6 +22,7 @@ import (
 	"modmirror/cmd/internal/client"
 	"modmirror/cmd/internal/config"
 	"modmirror/cmd/internal/config/runfile"
+	"modmirror/mirror/base/printable"
 	"modmirror/mirror/base/task"
 	"modmirror/sumdb/own"
 )
@@ -216,7 +217,7 @@ func (l *localCluster) wait(ctx context.Context, cmd *exec.Cmd, i int) error {
 	}
 
 	l.out.Printf("\n%s has exited: %v. To start it again:\n  %s\n\n",
-		l.name(i), cmd.ProcessState, runfile.Quote(cmd.Args))
+		l.name(i), cmd.ProcessState, printable.Shell(cmd.Args...))
 	return fmt.Errorf("%s has exited, see above: %w", l.name(i), cmp.Or(err, errors.New("unexpected exit")))
 }
 
@@ -264,7 +265,7 @@ func (l *localCluster) printUsage(pids []int, leader int) {
 
 	fmt.Fprintf(&b, "Download through it, in another terminal and in any Go module:\n  export GOPROXY='%s'\n", strings.Join(urls, "|"))
 	if l.GOSUMDB != "" {
-		fmt.Fprintf(&b, "  export GOSUMDB=%s\n", runfile.Quote([]string{l.GOSUMDB}))
+		fmt.Fprintf(&b, "  export GOSUMDB=%s\n", printable.Shell(l.GOSUMDB))
 	}
 
 	// The empty module cache makes each download reach the mirror.
@@ -277,8 +278,8 @@ func (l *localCluster) printUsage(pids []int, leader int) {
 	}
 	survivor := (victim + 1) % len(pids)
 
-	status := runfile.Quote([]string{l.executable, "cluster", "status",
-		"--peer", l.peerAddr(survivor), "--cluster-token-file", l.Token})
+	status := printable.Shell(l.executable, "cluster", "status",
+		"--peer", l.peerAddr(survivor), "--cluster-token-file", l.Token)
 	if len(pids) == 1 {
 		fmt.Fprintf(&b, "Check the status:\n  %s\n", status)
 	} else {

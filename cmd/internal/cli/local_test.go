@@ -3,22 +3,10 @@ package cli
 import (
 	"log"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
-
-	"modmirror/cmd/internal/config/runfile"
 )
-
-func TestQuote(t *testing.T) {
-	t.Parallel()
-	args := []string{"plain", "/a/b:1,c", "http://a|http://b", "it's", "", "$x `y` \"z\"", "a=b"}
-	out, err := exec.Command("sh", "-c", "printf '%s\\n' "+runfile.Quote(args)).Output()
-	if want := strings.Join(args, "\n") + "\n"; err != nil || string(out) != want {
-		t.Errorf("the shell reads %s as %q, %v, want %q", runfile.Quote(args), out, err, want)
-	}
-}
 
 // Lines of several nodes are not mixed, however they arrive.
 func TestPrefixedLines(t *testing.T) {

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"modmirror/cmd/internal/config/runfile"
+	"modmirror/mirror/base/printable"
 )
 
 // Service is the name of the systemd unit, and of its user.
@@ -74,7 +75,7 @@ func (a *Account) checkReadable(ctx context.Context, file string) *Unreadable {
 	}
 
 	group := a.groupName()
-	quoted := runfile.Quote([]string{file})
+	quoted := printable.Shell(file)
 	advice := fmt.Sprintf("copy it with install -m 640 -g %s %s /etc/modmirror/, and name the copy", group, quoted)
 
 	if a.InUnit && isHiddenByUnit(ctx, file) {

@@ -6,9 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"regexp"
 	"strings"
-	"sync"
+
+	"modmirror/mirror/base/printable"
 )
 
 // Ask prompts for each answer that is still missing, and repeats a question if the answer is
@@ -96,20 +96,8 @@ func (a *Answers) Arguments() string {
 			items = []string{q.String()}
 		}
 		for _, item := range items {
-			words = append(words, "--"+q.flag, Quote(item))
+			words = append(words, "--"+q.flag, printable.Shell(item))
 		}
 	}
 	return strings.Join(words, " ")
-}
-
-var shellWord = sync.OnceValue(func() *regexp.Regexp {
-	return regexp.MustCompile(`^[\w@%+=:,./-]+$`)
-})
-
-// Quote returns s as one word of a shell command.
-func Quote(s string) string {
-	if shellWord().MatchString(s) {
-		return s
-	}
-	return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
 }

@@ -12,6 +12,7 @@ import (
 
 	"modmirror/cmd/internal/config"
 	"modmirror/mirror/base/disk"
+	"modmirror/mirror/base/printable"
 )
 
 // names returns the names of the files to install, in order. The settings file comes last, so that
@@ -81,7 +82,7 @@ func (m *Machine) howToReplace(d *directory, name string) string {
 		return "To replace it, move it away and run this command again"
 	case d.isReadAgain(name):
 		return fmt.Sprintf("To replace it without a restart, run: install -m 640 -g %s %s %s",
-			config.Service, Quote(d.file(name)), Quote(m.path(name)))
+			config.Service, printable.Shell(d.file(name)), printable.Shell(m.path(name)))
 	}
 	return "To replace it, " + withRestart
 }

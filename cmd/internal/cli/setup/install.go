@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"modmirror/cmd/internal/config"
+	"modmirror/mirror/base/printable"
 )
 
 // This file implements "modmirror install". Its input is a setup directory written by "modmirror
@@ -195,7 +196,7 @@ func (m *Machine) compareWithCluster(ctx context.Context, d *directory, result *
 		result.Warnings = append(result.Warnings,
 			fmt.Sprintf("%s is not applied, and differs from the policy in force. "+
 				"To see what modmirror policy apply would drop, run: modmirror policy test %[1]s",
-				Quote(d.file(policyName))))
+				printable.Shell(d.file(policyName))))
 	}
 
 	d.dropUnconfirmed()

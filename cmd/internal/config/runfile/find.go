@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 	"unicode"
+
+	"modmirror/mirror/base/printable"
 )
 
 // Find returns the running node that a command should talk to, or nil. If dir is set, Find looks
@@ -91,7 +93,7 @@ func ChoiceMessage(all []Node) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%d mirrors run on this machine; choose one with --data-dir:", len(all))
 	for _, r := range all {
-		fmt.Fprintf(&b, "\n  --data-dir %s  (%s)", Quote([]string{r.DataDir}), r.Server)
+		fmt.Fprintf(&b, "\n  --data-dir %s  (%s)", printable.Shell(r.DataDir), r.Server)
 	}
 	return b.String()
 }
@@ -113,7 +115,7 @@ func OtherUsersHint() string {
 			}
 			r, err := read(path, trustDirOwner)
 			if err == nil && !strings.ContainsFunc(r.DataDir, func(c rune) bool { return !unicode.IsPrint(c) }) {
-				fmt.Fprintf(&b, "\n  --data-dir %s", Quote([]string{r.DataDir}))
+				fmt.Fprintf(&b, "\n  --data-dir %s", printable.Shell(r.DataDir))
 			}
 		}
 	}
@@ -131,16 +133,4 @@ func sameDir(a, b string) bool {
 	x, errX := os.Stat(a)
 	y, errY := os.Stat(b)
 	return errX == nil && errY == nil && os.SameFile(x, y)
-}
-
-// Quote returns a command line that can be pasted into a shell.
-func Quote(args []string) string {
-	var out []string
-	for _, a := range args {
-		if a == "" || strings.ContainsAny(a, " \t\n\"'`$&|;<>()*?[]#~=%!{}\\") {
-			a = "'" + strings.ReplaceAll(a, "'", `'\''`) + "'"
-		}
-		out = append(out, a)
-	}
-	return strings.Join(out, " ")
 }

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"modmirror/cmd/internal/api"
+	"modmirror/mirror/base/printable"
 	"modmirror/mirror/web/layout"
 )
 
@@ -47,7 +48,7 @@ $rest = $rest -replace '(?m)^[ \t]*machine\s+PATTERN(\s+(login|password|account)
 // shSetup returns commands for a POSIX shell that store a token and set up the go command. They are
 // safe to run twice.
 func shSetup(s api.Setup, a layout.Address, secret string) string {
-	quote := func(word string) string { return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'" }
+	quote := func(word string) string { return printable.Shell(word) }
 	return fill(shScript, a, secret) + goEnv(s, a, quote, `test -n "$(go env GONOSUMDB)" || COMMAND`)
 }
 
