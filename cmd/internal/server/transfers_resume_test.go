@@ -127,7 +127,8 @@ func TestResumeAtAnyKindOfSource(t *testing.T) {
 }
 
 // Each step handles one request. A "break" sends half of the requested bytes, and after a "pause",
-// the requests of 30 s get no response.
+// the requests of 29 s get no response. That is the longest silence that keeps the bytes: the attempts
+// with Range begin after 0, 10 and 30 s, and the next one is beyond the retry window.
 func TestOutageAfterBreaksKeepsTheBytes(t *testing.T) {
 	for _, script := range []string{"break 500 break 503", "break break pause"} {
 		t.Run(script, func(t *testing.T) {
@@ -155,7 +156,7 @@ func TestOutageAfterBreaksKeepsTheBytes(t *testing.T) {
 						w.WriteHeader(http.StatusServiceUnavailable)
 						return
 					case "pause":
-						pauseEnd.Store(time.Now().Add(30 * time.Second).UnixNano())
+						pauseEnd.Store(time.Now().Add(29 * time.Second).UnixNano())
 					}
 
 					if time.Now().UnixNano() < pauseEnd.Load() {
