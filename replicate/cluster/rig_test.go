@@ -34,7 +34,7 @@ func newRig(t *testing.T) *rig {
 // open opens the internal port of another node.
 func (g *rig) open(id string) *peer.Link {
 	g.t.Helper()
-	l, err := peer.Listen(peer.Config{Listen: "localhost:0", Credentials: peer.FromToken(g.token, id), Self: func() peer.Hello { return peer.Hello{Cluster: "C", Node: id, Boot: "B"} }})
+	l, err := peer.Listen(peer.Config{Listen: "localhost:0", Credentials: peer.FromToken(g.token, id), Self: func() peer.Hello { return peer.Hello{Cluster: "C", Node: id, Boot: "B", Level: catalog.NewestLevel} }})
 	if err != nil {
 		g.t.Fatal(err)
 	}

@@ -29,7 +29,7 @@ func FuzzParseToken(f *testing.F) {
 	})
 }
 
-var helloForTests = Hello{Cluster: "C", Node: "NODE1", Name: "one", Boot: "B1", Starts: 3, Address: "h:1", Zone: "z", Role: "voter", Version: "v1"}
+var helloForTests = Hello{Cluster: "C", Node: "NODE1", Name: "one", Boot: "B1", Starts: 3, Address: "h:1", Zone: "z", Role: "voter", Version: "v1", Level: oldestLevel}
 
 func FuzzHello(f *testing.F) {
 	f.Add(helloForTests.header())

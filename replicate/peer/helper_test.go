@@ -90,7 +90,7 @@ var testToken = NewToken()
 func start(t testing.TB, id string, change func(*Config, *Hello)) *testNode {
 	t.Helper()
 	n := &testNode{logs: newLogs()}
-	h := Hello{Cluster: "c1", Node: id, Name: "name-" + id, Boot: "boot-" + id, Starts: 1, Zone: "z1", Role: "voter", Version: "v1"}
+	h := Hello{Cluster: "c1", Node: id, Name: "name-" + id, Boot: "boot-" + id, Starts: 1, Zone: "z1", Role: "voter", Version: "v1", Level: oldestLevel}
 	c := Config{Listen: "127.0.0.1:0", Log: n.logs.logger(), Self: func() Hello { return *n.hello.Load() }}
 	if change != nil {
 		change(&c, &h)

@@ -16,8 +16,6 @@ const linkTestSize = 9000
 // Test returns an error unless packets of full size pass to a node and back. It opens a new
 // connection, so that it does not wait behind other transfers. A refusal shows that the link works.
 // connected reports whether the TCP connection was opened, which needs only small packets.
-//
-// Older releases do not echo the data, but the TLS handshake fills an ordinary packet too.
 func (l *Link) Test(ctx context.Context, node, addr string) (connected bool, err error) {
 	var opened atomic.Bool
 	ctx = context.WithValue(ctx, connectedKey, &opened)

@@ -18,8 +18,6 @@ import (
 //
 //	HTTP/1.1 102 Processing
 //	Modmirror-Progress: {"stage":"download","bytes":1048576,"size":73400320}
-//
-// Older releases ignore the header, and do not send it.
 const progressHeader = "Modmirror-Progress"
 
 // progressWriter reports the progress of a handler until the handler begins its response.

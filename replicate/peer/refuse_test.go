@@ -374,28 +374,12 @@ func TestBrokenConnectionIsNoRefusal(t *testing.T) {
 	}
 }
 
-func TestTestNodeStaysWithOlderReleaseButJoinsNone(t *testing.T) {
-	older := Hello{Cluster: "A", Node: "older", Role: "voter"}
+func TestTestNodeStaysInAMixedClusterButJoinsNone(t *testing.T) {
+	member := Hello{Cluster: "A", Node: "member", Role: "voter", Purpose: Production, Level: oldestLevel}
 	for cluster, wantRefusal := range map[string]bool{"A": false, "": true} {
 		test := Hello{Cluster: cluster, Node: "test", Role: "voter", Purpose: Test, MayBeMixed: true}
-		if got := new(Link).checkHellos(older, test, asNewNode); (got != nil) != wantRefusal {
+		if got := new(Link).checkHellos(member, test, asNewNode); (got != nil) != wantRefusal {
 			t.Errorf("test node of cluster %q: checkHellos() = %v, want a refusal: %v", cluster, got, wantRefusal)
 		}
-	}
-}
-
-// Without its flag, a test node would write to the bucket of production.
-func TestOlderTestClusterAdmitsTestNodeAfterUpgrade(t *testing.T) {
-	restored := Hello{Cluster: "A", Node: "restored", Role: "voter"}
-	joining := Hello{Node: "joining", Role: "voter", Purpose: Test}
-
-	got := new(Link).checkHellos(restored, joining, asNewNode)
-	if got == nil || !strings.HasSuffix(got.Error(), "upgrade that node first") {
-		t.Errorf("checkHellos() = %v, want the advice to upgrade", got)
-	}
-
-	restored.Purpose, restored.MayBeMixed = Test, true
-	if got := new(Link).checkHellos(restored, joining, asNewNode); got != nil {
-		t.Errorf("after the upgrade, checkHellos() = %v, want no refusal", got)
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"modmirror/cmd/internal/config"
 	"modmirror/cmd/internal/config/runfile"
 	"modmirror/replicate"
+	"modmirror/replicate/catalog"
 	"modmirror/replicate/cluster"
 	"modmirror/replicate/peer"
 )
@@ -44,7 +45,9 @@ func startNode(t *testing.T, clusterID string) runfile.Node {
 	t.Helper()
 	token := peer.NewToken()
 	link, err := peer.Listen(peer.Config{Listen: "127.0.0.1:0", Credentials: peer.FromToken(token, "a"),
-		Self: func() peer.Hello { return peer.Hello{Cluster: clusterID, Node: "a", Boot: "1", Name: "a"} }})
+		Self: func() peer.Hello {
+			return peer.Hello{Cluster: clusterID, Node: "a", Boot: "1", Name: "a", Level: catalog.NewestLevel}
+		}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -63,6 +66,22 @@ func startNode(t *testing.T, clusterID string) runfile.Node {
 	}
 	t.Cleanup(withdraw)
 	return n
+}
+
+func TestCommandRefusesANodeOfAnOldRelease(t *testing.T) {
+	token := peer.NewToken()
+	old := peer.Hello{Cluster: "C", Node: "a", Boot: "1", Version: "0.9.1", Level: catalog.NewestLevel}
+	link, err := peer.Listen(peer.Config{Listen: "127.0.0.1:0", Credentials: peer.FromToken(token, "a"),
+		Self: func() peer.Hello { return old }})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer link.Close()
+
+	c := Client{Peer: link.Addr().String(), TokenFile: writeFile(t, token.String())}
+	if _, err := c.Dial(t.Context()); peer.ClassOf(err) != peer.TooOld || errors.Is(err, ErrNoNode) {
+		t.Errorf("Dial() = %v, want the refusal, and no claim that the node is down", err)
+	}
 }
 
 // Without flags, a command finds the node on this machine. Flags take precedence.

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"modmirror/cmd/internal/config"
+	"modmirror/replicate/catalog"
 	"modmirror/replicate/cluster"
 	"modmirror/replicate/peer"
 )
@@ -30,7 +31,7 @@ func TestIdleQuestions(t *testing.T) {
 		defer cancel()
 		for i := range nodes {
 			id, ip := fmt.Sprint("N", i), fmt.Sprint("10.0.0.", i+1)
-			self := peer.Hello{Cluster: "C", Node: id, Boot: "B" + id, Starts: 1, Role: config.RoleVoter}
+			self := peer.Hello{Cluster: "C", Node: id, Boot: "B" + id, Starts: 1, Role: config.RoleVoter, Level: catalog.NewestLevel}
 			l, err := peer.Listen(peer.Config{Listen: ip + ":3001", Credentials: peer.FromToken(token, id), Self: func() peer.Hello { return self }, Network: network.host(ip, "z")})
 			if err != nil {
 				t.Fatal(err)

@@ -16,6 +16,7 @@ import (
 	"modmirror/cmd/internal/client"
 	"modmirror/cmd/internal/feature/bundle"
 	"modmirror/mirror/base/retry/outlast"
+	"modmirror/replicate/catalog"
 	"modmirror/replicate/peer"
 )
 
@@ -23,7 +24,7 @@ import (
 func fakeNode(t *testing.T, serve func(call int, w http.ResponseWriter, r *http.Request)) node {
 	token := peer.NewToken()
 	listen := func(id string) *peer.Link {
-		hello := peer.Hello{Cluster: strings.Repeat("c", 32), Node: id, Boot: id, Name: "test"}
+		hello := peer.Hello{Cluster: strings.Repeat("c", 32), Node: id, Boot: id, Name: "test", Level: catalog.NewestLevel}
 		l, err := peer.Listen(peer.Config{Listen: "localhost:0", Credentials: peer.FromToken(token, id),
 			Self: func() peer.Hello { return hello }})
 		if err != nil {
