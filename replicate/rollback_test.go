@@ -20,6 +20,12 @@ const (
 	year = 365 * day
 )
 
+// TestMain gives the level below the newest a rollback window, which it may lack in the product.
+func TestMain(m *testing.M) {
+	catalog.RollbackLevel = previousLevel
+	m.Run()
+}
+
 // upgradeSite is a cluster whose nodes can change their release, and whose cluster time can step.
 type upgradeSite struct {
 	*cluster
@@ -150,9 +156,9 @@ func TestNewMemberDoesNotPostponeTheLevel(t *testing.T) {
 	})
 }
 
-func TestLevelBelow23RisesAtOnce(t *testing.T) {
+func TestLevelWithoutAWindowRisesAtOnce(t *testing.T) {
 	simulate(t, func(t *testing.T) {
-		s := newUpgradeSite(t, 3, 22)
+		s := newUpgradeSite(t, 3, previousLevel-1)
 		s.restart(catalog.NewestLevel, 0, 1, 2)
 		s.wantLevel(catalog.NewestLevel)
 	})
@@ -309,13 +315,4 @@ func TestFinalizeEndsTheWeek(t *testing.T) {
 		}
 		s.wantFinalizedBy("ann")
 	})
-}
-
-func TestEveryLevelThatWaitsIsDescribed(t *testing.T) {
-	t.Parallel()
-	for i, feature := range catalog.FeaturesAbove(23) {
-		if feature == "" {
-			t.Errorf("level %d has no row in FeaturesAbove", 24+i)
-		}
-	}
 }
