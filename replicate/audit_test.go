@@ -46,7 +46,7 @@ func TestFactsSurviveUpgradeAndExpiry(t *testing.T) {
 
 		upgrade(0)
 		upgrade(1)
-		audit(catalog.ActionBucketMove, "s3://first", "s3://first")
+		audit(catalog.ActionBucketMove, "s3://first") // below that level, only the sentence has the facts
 		waitBuckets(need-1, "s3://first")
 
 		upgrade(2)

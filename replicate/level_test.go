@@ -44,7 +44,7 @@ func TestOlderNodeKeepsTheClusterOnS3(t *testing.T) {
 		for address, want := range map[string]bool{"s3://name": false, "gs://name": true, "azblob://acme/name": true} {
 			err := b.Supported(address)
 			isRefused := err != nil && strings.Contains(err.Error(), "upgrade every node")
-			if isRefused != want || b.NeedsUpgrade(address) != want {
+			if isRefused != want {
 				t.Errorf("Supported(%s) = %v, want a refusal: %v", address, err, want)
 			}
 		}
@@ -67,14 +67,12 @@ func TestClusterRaisesTheLevel(t *testing.T) {
 		}
 		err := c.nodes[0].Proposer.Audit(t.Context(), someAudit()) // any node may lead
 		if !errors.Is(err, artifact.ErrUnavailable) || !strings.Contains(err.Error(), "needs feature level 4 of the cluster, which is at 1") ||
-			!strings.Contains(err.Error(), "node2 (test) supports level 1") {
+			!strings.Contains(err.Error(), "node2 (test) supports level 1") ||
+			!strings.Contains(err.Error(), "modmirror cluster remove") {
 			t.Errorf("Audit = %v", err)
 		}
 		if err := c.nodes[2].Catalog.Check(c.nodes[2].Registration.Self()); err != nil {
 			t.Errorf("the old node: %v", err)
-		}
-		if l, err := c.nodes[0].Levels.Level(t.Context()); err != nil || l.Rising {
-			t.Errorf("with an old node, Level = %+v, %v", l, err)
 		}
 		c.close(2)
 		level[2] = 4

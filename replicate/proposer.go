@@ -107,8 +107,8 @@ func (p *Proposer) encode(ctx context.Context, c catalog.Command) ([]byte, error
 			len(cmd), maxCommandBytes, catalog.ErrInvalid)
 	}
 
-	// The leader checks the feature level too. But a leader that runs an older release could only
-	// report an unknown command, so check here for a clearer error.
+	// The leader checks the feature level too. But only this node can wait for it to rise, and a
+	// leader of the previous release could only report an unknown command.
 	return cmd, p.levels.awaitAllowed(ctx, c)
 }
 

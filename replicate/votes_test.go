@@ -10,7 +10,7 @@ import (
 
 // votesOf parses nodes such as "a1v b1-": zone, id and flags. The first node leads.
 func votesOf(text string) clusterView {
-	v := clusterView{wantedVoters: 3, requiredSeq: 9, configSeq: 9, canRebalance: true}
+	v := clusterView{wantedVoters: 3, requiredSeq: 9, configSeq: 9}
 	for _, f := range strings.Fields(text) {
 		p := nodeState{Peer: catalog.Peer{ID: f[:2], Zone: f[:1], Role: catalog.RoleVoter, Member: true}, responsive: true, completeSeq: 9}
 		for _, c := range f[2:] {
@@ -99,11 +99,7 @@ func TestNextVote(t *testing.T) {
 			t.Errorf("%s: %s, moving %q: %s, want %s", tt.name, tt.nodes, tt.moving, got, tt.want)
 		}
 	}
-	v := votesOf("a1v a2v a3v b1")
-	if v.canRebalance = false; nextChange(v) != (voteChange{}) {
-		t.Errorf("below its feature level: %v", nextChange(v))
-	}
-	v = votesOf("a1v b1")
+	v := votesOf("a1v b1")
 	if v.requiredSeq = -1; nextChange(v) != (voteChange{}) {
 		t.Errorf("before it is known who holds every blob: %v", nextChange(v))
 	}

@@ -13,16 +13,14 @@ import (
 
 // oneLicence is a catalog with the licence of v1.0.0.
 type oneLicence struct {
-	recorded   artifact.Licence
-	canCorrect bool
+	recorded artifact.Licence
 }
 
 func (c oneLicence) Licences(context.Context, string) (map[string]artifact.Licence, error) {
 	return map[string]artifact.Licence{"v1.0.0": c.recorded}, nil
 }
 
-func (c oneLicence) CanCorrectLicences() bool { return c.canCorrect }
-func (oneLicence) ModuleEpoch(string) uint64  { return 0 }
+func (oneLicence) ModuleEpoch(string) uint64 { return 0 }
 
 func (oneLicence) SetLicence(context.Context, module.Version, artifact.Licence, int64) error {
 	return nil
@@ -30,7 +28,7 @@ func (oneLicence) SetLicence(context.Context, module.Version, artifact.Licence, 
 
 func (oneLicence) Changes(context.Context, int64) iter.Seq2[artifact.Change, error] { return nil }
 
-func TestNodesKeepToRecordedLicenceUntilItCanBeCorrected(t *testing.T) {
+func TestOnlyALaterDetectorCorrectsALicence(t *testing.T) {
 	mv := module.Version{Path: "example.com/m", Version: "v1.0.0"}
 	older := artifact.Licence{Expression: licence.Unknown}
 	own := artifact.Licence{Expression: "MIT", Detector: licence.Detector}
@@ -43,10 +41,9 @@ func TestNodesKeepToRecordedLicenceUntilItCanBeCorrected(t *testing.T) {
 		want        artifact.Licence
 		wantCurrent bool
 	}{
-		{"beside an older release", oneLicence{older, false}, true, older, true},
-		{"beside a later release", oneLicence{later, true}, true, later, true},
-		{"after the upgrade", oneLicence{older, true}, false, older, false},
-		{"after the zip is read again", oneLicence{older, true}, true, own, true},
+		{"beside a later release", oneLicence{later}, true, later, true},
+		{"after the upgrade", oneLicence{older}, false, older, false},
+		{"after the zip is read again", oneLicence{older}, true, own, true},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			l := NewLicences(LicencesConfig{Catalog: tt.catalog})

@@ -106,23 +106,23 @@ func TestOwnership(t *testing.T) {
 	decide := func(o artifact.Ownership, versions ...string) OwnershipCommand {
 		return OwnershipCommand{Path: m.mv.Path, Versions: versions, Ownership: o, Time: time.Unix(1e9, 0).UTC(), By: "root"}
 	}
-	want := func(o artifact.Ownership, decidable bool) {
+	want := func(o artifact.Ownership) {
 		t.Helper()
-		got, ok, err := m.catalog.PublicVersions(t.Context(), m.mv.Path)
-		if err != nil || ok != decidable || !maps.Equal(got, map[string]artifact.Ownership{"v1.0.0": o}) {
-			t.Fatalf("PublicVersions() = %v, %v, %v, want v1.0.0 %v, %v", got, ok, err, o, decidable)
+		got, err := m.catalog.PublicVersions(t.Context(), m.mv.Path)
+		if err != nil || !maps.Equal(got, map[string]artifact.Ownership{"v1.0.0": o}) {
+			t.Fatalf("PublicVersions() = %v, %v, want v1.0.0 %v", got, err, o)
 		}
 	}
 	m.want(ErrInvalid, decide(artifact.Adopted, "v1.0.0"))
-	want(artifact.Undecided, false)
+	want(artifact.Undecided)
 
 	m.want(nil, LevelCommand{blockLevel, "N"})
 	m.want(artifact.ErrPolicy, decide(artifact.Adopted), decide(artifact.Undecided, "v1.0.0"), decide(3, "v1.0.0"),
 		decide(artifact.Adopted, "v1.0.0", "v1.0.1"), decide(artifact.Adopted, "v1.0.0", "v1.0.2"))
-	want(artifact.Undecided, true)
+	want(artifact.Undecided)
 	for _, o := range []artifact.Ownership{artifact.Disowned, artifact.Adopted} {
 		m.want(nil, decide(o, "v1.0.0"))
-		want(o, true)
+		want(o)
 	}
 	m.wantAudit("disown", "adopt")
 }

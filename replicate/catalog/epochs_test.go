@@ -36,8 +36,8 @@ func TestPublicVersionsAreReadOnce(t *testing.T) {
 	m := newRetentionMachine(t)
 	m.want(nil, PublishCommand{m.p})
 
-	first, _, _ := m.catalog.PublicVersions(t.Context(), m.mv.Path)
-	again, _, err := m.catalog.PublicVersions(t.Context(), m.mv.Path)
+	first, _ := m.catalog.PublicVersions(t.Context(), m.mv.Path)
+	again, err := m.catalog.PublicVersions(t.Context(), m.mv.Path)
 	if err != nil || len(again) != 1 || reflect.ValueOf(again).Pointer() != reflect.ValueOf(first).Pointer() {
 		t.Errorf("PublicVersions() = %v, %v, want the map of the first call", again, err)
 	}

@@ -30,7 +30,7 @@ func newOwnerRig(t *testing.T) *ownerRig {
 	g := &ownerRig{rig: newRig(t)}
 	g.raft.Members.setTable(peer.NewTable(peer.TableConfig{Link: g.raft.Link, Parse: ParseStatus, Members: func() []peer.Member { return nil }}))
 	turns := &Owners{members: g.raft.Members, fetches: func() bool { return true }, checkSpeed: func() error { return nil }, checkUpstream: func(string) error { return nil }}
-	g.asker = &Asker{owners: turns, link: g.raft.Link, replica: g.raft.Replica, level: g.raft.Replica.Levels.Level, markUnhealthy: func(string, error) {}, log: discard}
+	g.asker = &Asker{owners: turns, link: g.raft.Link, replica: g.raft.Replica, markUnhealthy: func(string, error) {}, log: discard}
 	return g
 }
 

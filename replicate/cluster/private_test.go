@@ -10,8 +10,6 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/report/requests"
-	"modmirror/replicate"
-	"modmirror/replicate/catalog"
 	"modmirror/replicate/peer"
 )
 
@@ -37,23 +35,15 @@ func TestPrivateNamesAmongNodes(t *testing.T) {
 	for _, test := range []struct {
 		name        string
 		asker, here bool
-		level       bool // whether the cluster has the required feature level
 		err         error
 		asked       int
 	}{
-		{"a public module", false, false, true, nil, 1},
-		{"a private module", true, true, true, nil, 1},
-		{"the other node lacks the entry", true, false, true, artifact.ErrUnavailable, 0},
-		{"this node lacks the entry", false, true, true, artifact.ErrPolicy, 0},
-		{"some nodes are too old", true, true, false, artifact.ErrUnavailable, 0},
-		{"some nodes are too old for private modules only", false, false, false, nil, 1},
+		{"a public module", false, false, nil, 1},
+		{"a private module", true, true, nil, 1},
+		{"the other node lacks the entry", true, false, artifact.ErrUnavailable, 0},
+		{"this node lacks the entry", false, true, artifact.ErrPolicy, 0},
 	} {
 		g := newOwnerRig(t)
-		level := catalog.NeededLevel(catalog.LoggedCommand{})
-		if !test.level {
-			level--
-		}
-		g.asker.level = func(context.Context) (replicate.Level, error) { return replicate.Level{Now: level}, nil }
 		g.asker.isPrivate = func(string) bool { return test.asker }
 		m := &telling{}
 		s := &server{mirror: m, requests: requests.NewList(requests.Config{}), isPrivate: func(string) bool { return test.here }}
@@ -62,10 +52,6 @@ func TestPrivateNamesAmongNodes(t *testing.T) {
 		r := askOwners(t.Context(), g.asker, newQueryCall(artifact.OpList, "example.com/m", ""), Ranking{Ahead: []peer.Member{{ID: "OWNER", Name: "OWNER", Address: l.Self().Address}}})
 		if said := errors.Join(r.err); !errors.Is(said, test.err) || (said == nil) != (test.err == nil) || m.asked != test.asked {
 			t.Errorf("%s: %v after %d questions, want %v after %d", test.name, said, m.asked, test.err, test.asked)
-		}
-		own := askOwners(t.Context(), g.asker, newQueryCall(artifact.OpList, "example.com/m", ""), Ranking{Eligible: true})
-		if refused := test.asker && !test.level; own.final != refused || errors.Is(own.err, artifact.ErrUnavailable) != refused {
-			t.Errorf("%s, and it is the turn of the asker: %+v", test.name, own)
 		}
 	}
 }

@@ -208,7 +208,7 @@ func TestDecisionsAboutShadowedVersions(t *testing.T) {
 				Versions: []string{m}, Ownership: o, Time: now(), By: "root"}))
 		}
 		must(t, site.take(centre.bundle()))
-		if public, _, err := site.replica.Catalog.PublicVersions(t.Context(), "corp.example/m"); public["v1.0.0"] != artifact.Adopted {
+		if public, err := site.replica.Catalog.PublicVersions(t.Context(), "corp.example/m"); public["v1.0.0"] != artifact.Adopted {
 			t.Errorf("the site has %v, %v, want v1.0.0 adopted", public, err)
 		}
 		site.refuses(true, "corp.example/m@v1.1.0")

@@ -1,7 +1,6 @@
 package own
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -364,30 +363,4 @@ func runAtRandom(t *testing.T, w *world, seed uint64) {
 	for _, head := range heads {
 		check(t, c.lookup(100, head))
 	}
-}
-
-// upgrading is a cluster below the feature level of the bucket.
-type upgrading struct{ *testCluster }
-
-func (upgrading) CanBind() bool { return false }
-
-func (upgrading) Bind(context.Context, string, string, int64) error {
-	return fmt.Errorf("upgrade every node: %w", artifact.ErrUnavailable)
-}
-
-// Until the last node is upgraded, a node with the option signs without the bucket. If the bucket
-// has a chain, the data was rolled back, and the node waits.
-func TestOptionDuringUpgrade(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
-		c := w.newCluster().run(withoutOption).wantVerified(0)
-		early := func(config *Config) { config.Catalog = upgrading{c} }
-		if st := c.restart(early).wantVerified(1).status(); st.InBucket || st.Problem != "" || len(w.names()) > 0 {
-			t.Errorf("status %+v, objects %q", st, w.names())
-		}
-		backup := c.backUp()
-		c.restart().wantVerified(2).restart(withoutOption)
-		c.restart(early).wantNoHead(3, Active, "upgrade every node")
-		c.restart().wantVerified(3).stop()
-		w.restore(backup).run().wantVerified(4, 1)
-	})
 }

@@ -33,7 +33,7 @@ import (
 // Index is the part of the catalog that every test needs. [MemIndex] implements it.
 type Index interface {
 	resolve.Index
-	PublicVersions(ctx context.Context, path string) (all map[string]artifact.Ownership, decidable bool, err error)
+	PublicVersions(ctx context.Context, path string) (all map[string]artifact.Ownership, err error)
 }
 
 // Config has the settings that tests vary. The Config of each part explains them. Index and Store
@@ -152,6 +152,6 @@ type shadowCatalog struct {
 	index Index
 }
 
-func (c shadowCatalog) PublicVersions(ctx context.Context, path string) (map[string]artifact.Ownership, bool, error) {
+func (c shadowCatalog) PublicVersions(ctx context.Context, path string) (map[string]artifact.Ownership, error) {
 	return c.index.PublicVersions(ctx, path)
 }

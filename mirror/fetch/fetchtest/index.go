@@ -137,7 +137,7 @@ func (x *MemIndex) versions(path string) []string {
 }
 
 // PublicVersions returns the versions with a public record. No operator has adopted any of them.
-func (x *MemIndex) PublicVersions(_ context.Context, path string) (map[string]artifact.Ownership, bool, error) {
+func (x *MemIndex) PublicVersions(_ context.Context, path string) (map[string]artifact.Ownership, error) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 
@@ -147,7 +147,7 @@ func (x *MemIndex) PublicVersions(_ context.Context, path string) (map[string]ar
 			all[mv.Version] = artifact.Undecided
 		}
 	}
-	return all, true, nil
+	return all, nil
 }
 
 func (x *MemIndex) FirstVersion(_ context.Context, path string) (string, error) {

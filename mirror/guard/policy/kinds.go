@@ -108,9 +108,6 @@ func (p *parser) parseHold(n *yaml.Node, fields map[string]*yaml.Node, r *rule) 
 	p.require(n, fields, "for")
 	r.minAge = p.duration(fields["for"])
 	r.exemptsFixes = p.oneOf(fields["fixes"], "hold", "exempt") == "exempt"
-	if fields["fixes"] != nil {
-		p.level8Syntax = "fixes"
-	}
 	if r.exemptsFixes {
 		p.needsFeed = fields["fixes"]
 	}
@@ -122,7 +119,6 @@ func (p *parser) parseAdvisories(_ *yaml.Node, fields map[string]*yaml.Node, r *
 	})
 	r.refuse = p.oneOf(fields["refuse"], "all", refuseFixable, "malicious", "none")
 	if r.refuse == refuseFixable {
-		p.level8Syntax = "refuse: " + refuseFixable
 		p.fixable = true
 	}
 	p.parseSeverity(fields["severity"], fields["unrated"], r)
@@ -130,25 +126,20 @@ func (p *parser) parseAdvisories(_ *yaml.Node, fields map[string]*yaml.Node, r *
 
 func (p *parser) parseLicenceRule(_ *yaml.Node, fields map[string]*yaml.Node, r *rule) {
 	r.licences = p.parseLicences(fields[kindLicences], fields["unknown"])
-	p.licenceLevelSyntax = kindLicences
+	p.needsProtocol3 = true
 	p.hasLicenceRule = true
 }
 
 func (p *parser) parseWaiver(n *yaml.Node, fields map[string]*yaml.Node, r *rule) {
 	p.require(n, fields, kindWaiver, "owner", "reason", "until")
 	r.owner = p.text(fields["owner"], maxContact)
-	if fields["except"] != nil {
-		p.level9Syntax = "except in a waiver"
-	}
 	r.until = parseScalar(&p.nodeDecoder, fields["until"], ParseEnd)
 
 	r.waivedRule = respell(p.text(fields["rule"], maxContact))
 	if r.waivedRule == kindLicences {
-		p.licenceLevelSyntax = kindLicences
+		p.needsProtocol3 = true
 	}
-	if exactKeySyntax.MatchString(r.waivedRule) {
-		p.level9Syntax = "a waiver for one rule"
-	} else if !isWaivable(r.waivedRule) {
+	if !exactKeySyntax.MatchString(r.waivedRule) && !isWaivable(r.waivedRule) {
 		p.fail(fields["rule"], "%q is not %s, upstream-block or the id of an advisory",
 			r.waivedRule, strings.Join(waivableKinds(), ", "))
 	}

@@ -18,8 +18,8 @@ var someVersion = module.Version{Path: "a.io/m", Version: "v1.0.0"}
 func atCentreAndSite(t *testing.T, text string) []*Policy {
 	t.Helper()
 	centre := mustParse(t, text)
-	if _, level := centre.NewSyntax(); level != LicenceLevel {
-		t.Errorf("%s needs feature level %d, want %d", text, level, LicenceLevel)
+	if !centre.NeedsProtocol3() {
+		t.Errorf("%s does not need protocol 3", text)
 	}
 
 	forSite, err := ForSite(centre.Text, func(names.Pattern) bool { return true })

@@ -104,18 +104,6 @@ func TestMistakeNamesItsLine(t *testing.T) {
 	}
 }
 
-func TestNewForms(t *testing.T) {
-	for rules, want := range map[string]string{
-		"{advisories: /f}, {hold: a.io, for: 1d}":              "",
-		"{advisories: /f, refuse: Fixable}":                    "refuse: fixable",
-		"{advisories: /f}, {hold: a.io, for: 1d, fixes: hold}": "fixes",
-	} {
-		if got, _ := mustParse(t, "rules: ["+rules+"]").NewSyntax(); got != want {
-			t.Errorf("%s: NewForm() = %q, want %q", rules, got, want)
-		}
-	}
-}
-
 // Nodes parse the text that the command has decoded, and must find the same rules.
 func FuzzParse(f *testing.F) {
 	f.Add([]byte("\ufeffrules:\r\n- {hold: a.io, for: 7d, versions: '>=1.2'}\r\n"))

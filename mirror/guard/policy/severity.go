@@ -19,7 +19,7 @@ func (p *parser) parseSeverity(severity, unrated *yaml.Node, r *rule) {
 		return
 	}
 
-	p.licenceLevelSyntax = "severity"
+	p.needsProtocol3 = true
 	r.severity = advisory.ParseSeverity(p.oneOf(severity, "low", "moderate", "medium", "high", "critical"))
 	r.allowsUnrated = p.oneOf(unrated, "refuse", "allow") == "allow"
 }

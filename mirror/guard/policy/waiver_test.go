@@ -121,7 +121,4 @@ func TestApprovalOpensOnlyTheRulesThatRefused(t *testing.T) {
 	if !mustParse(t, rules+byHand+"deny}]").Waives(mv, a.Rules[:2], today) {
 		t.Error("a waiver for all deny rules does not count as one for these")
 	}
-	if _, level := mustParse(t, rules+byHand+"'"+a.Rules[0]+"'}]").NewSyntax(); level != 9 {
-		t.Errorf("a waiver for one rule needs level %d, want 9", level)
-	}
 }

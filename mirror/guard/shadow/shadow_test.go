@@ -16,12 +16,11 @@ import (
 
 // fakeCatalog has public versions only. One goroutine uses it.
 type fakeCatalog struct {
-	stored   []module.Version
-	decided  map[module.Version]artifact.Ownership
-	oldLevel bool
-	damage   error // the error of reading the changes in order
-	wake     chan struct{}
-	reads    int // calls of PublicVersions
+	stored  []module.Version
+	decided map[module.Version]artifact.Ownership
+	damage  error // the error of reading the changes in order
+	wake    chan struct{}
+	reads   int // calls of PublicVersions
 }
 
 func (c *fakeCatalog) publish(path, version string) module.Version {
@@ -32,7 +31,7 @@ func (c *fakeCatalog) publish(path, version string) module.Version {
 	return m
 }
 
-func (c *fakeCatalog) PublicVersions(_ context.Context, path string) (map[string]artifact.Ownership, bool, error) {
+func (c *fakeCatalog) PublicVersions(_ context.Context, path string) (map[string]artifact.Ownership, error) {
 	c.reads++
 	all := map[string]artifact.Ownership{}
 	for _, m := range c.stored {
@@ -40,7 +39,7 @@ func (c *fakeCatalog) PublicVersions(_ context.Context, path string) (map[string
 			all[m.Version] = c.decided[m]
 		}
 	}
-	return all, !c.oldLevel, nil
+	return all, nil
 }
 
 // Modules returns pages of one path.
@@ -118,16 +117,6 @@ func TestPublishedAfterTheScan(t *testing.T) {
 
 	c.damage = artifact.ErrDamaged
 	wantRefused(t, f, c.publish("example.com/acme/app", "v1.0.0"), true)
-}
-
-func TestReportedButServedBelowTheLevel(t *testing.T) {
-	f, c := newFinder(t)
-	c.oldLevel = true
-	lib := c.publish("example.com/acme/lib", "v1.0.0")
-	wantUndecided(t, f, 1)
-	wantRefused(t, f, lib, false)
-	c.oldLevel = false
-	wantRefused(t, f, lib, true)
 }
 
 // The scan for the old entries does not clear a module of a new one.

@@ -10,8 +10,6 @@ import (
 // Record is the audit entry for an export or import, with the facts that the mirror needs later. The
 // exporter needs the size of each tree that it has sent, because the importing mirror's tree may be
 // any of them. The importer needs the parts that it has received, to detect missing ones.
-//
-// Older releases have no Facts, and read the reason instead. See [catalog.OldFacts] for its form.
 type Record struct {
 	catalog.Audit
 	Facts catalog.Facts `json:"facts,omitzero"`

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"modmirror/cmd/internal/api"
-	"modmirror/mirror/guard/policy"
 	"modmirror/mirror/remote/edge"
 	"modmirror/mirror/remote/rules"
 	"modmirror/replicate/catalog"
@@ -37,37 +36,23 @@ func TestStateOfAnEdge(t *testing.T) {
 				r.update("paris", p.Report, time.Now().Add(-p.ago))
 				r.update("paris", edge.Report{Instance: p.Instance}, time.Now().Add(-p.ago-time.Second)) // from another node
 			}
-			if got := summarize(catalog.Token{Name: "paris"}, r.instancesOf("paris"), time.Hour, nil).String(); got != want {
+			if got := summarize(catalog.Token{Name: "paris"}, r.instancesOf("paris"), time.Hour).String(); got != want {
 				t.Errorf("got %q, want %q", got, want)
 			}
 		})
 	}
-	if e := summarize(catalog.Token{Used: time.Now()}, nil, time.Hour, nil); e.State != api.EdgeSilent || e.Lag != 3600 {
+	if e := summarize(catalog.Token{Used: time.Now()}, nil, time.Hour); e.State != api.EdgeSilent || e.Lag != 3600 {
 		t.Errorf("an edge that has not polled since the start of this node: %+v", e)
 	}
 }
 
-func TestEdgeIsOutdatedOnlyIfItLacksANeededProtocol(t *testing.T) {
+func TestEdgeWithAnOlderProtocolIsOutdated(t *testing.T) {
 	t.Parallel()
-	for _, tt := range []struct {
-		rule           string
-		protocol, want int
-	}{
-		{"deny: example.com", 0, 1},
-		{"deny: example.com", 2, 0},
-		{"licenses: MIT", 2, 1},
-		{"advisories: /feed, severity: high", 2, 1},
-		{"licenses: MIT", rules.Protocol, 0},
-	} {
-		p, err := policy.Parse([]byte("rules: [{" + tt.rule + "}]"))
-		if err != nil {
-			t.Fatal(err)
-		}
-
+	for protocol, want := range map[int]int{0: 1, rules.Protocol - 1: 1, rules.Protocol: 0, rules.Protocol + 1: 0} {
 		var poll lastPoll
-		poll.Protocol = tt.protocol
-		if got := summarize(catalog.Token{}, []lastPoll{poll}, time.Hour, p).Outdated; got != tt.want {
-			t.Errorf("protocol %d under %q: %d instances are outdated, want %d", tt.protocol, tt.rule, got, tt.want)
+		poll.Protocol = protocol
+		if got := summarize(catalog.Token{}, []lastPoll{poll}, time.Hour).Outdated; got != want {
+			t.Errorf("protocol %d: %d instances are outdated, want %d", protocol, got, want)
 		}
 	}
 }
