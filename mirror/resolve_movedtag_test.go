@@ -106,7 +106,7 @@ func TestQueryForAMovedTag(t *testing.T) {
 	})
 }
 
-func TestPeerComparesAMovedTagItselfOnlyForAnOlderOwner(t *testing.T) {
+func TestPeerLeavesAMovedTagToTheOwner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var hosts []*taggedTip
 		c := newCluster(t, 2, func(c *setup) {
@@ -122,12 +122,6 @@ func TestPeerComparesAMovedTagItselfOnlyForAnOlderOwner(t *testing.T) {
 		if got := ofPeer.queries.Load(); got != 0 {
 			t.Errorf("the peer has sent %d queries to git, want none", got)
 		}
-
-		ofOwner.moveTag("")
-		ofPeer.moveTag(otherSum)
-		peer.want(secretPath+"main.info", 403, tagMoved)
-		ofPeer.moveTag(peer.sumOfTip())
-		peer.want(secretPath+"main.info", 200, "v1.8.0")
 	})
 }
 

@@ -2,7 +2,6 @@ package replicate
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -435,12 +434,10 @@ type lyingNetwork struct {
 func (n lyingNetwork) Forward(context.Context, Member, []byte) ([]byte, error) { return n.answer() }
 
 func TestForwardedRefusalIsNoVerificationFailure(t *testing.T) {
-	const removedByOlderRelease = 1<<13 | 1<<10 | 1<<0
 	for refusal, sent := range map[string][]byte{
-		"invalid":                     appendError(nil, catalog.ErrInvalid),
-		"too old":                     appendError(nil, catalog.ErrTooOld),
-		"removed":                     appendError(nil, catalog.ErrRemoved),
-		"removed by an older release": codec.AppendString(binary.AppendUvarint(nil, removedByOlderRelease), "removed"),
+		"invalid": appendError(nil, catalog.ErrInvalid),
+		"too old": appendError(nil, catalog.ErrTooOld),
+		"removed": appendError(nil, catalog.ErrRemoved),
 	} {
 		header := []byte{forwardFormat, responseResult, 0, 0} // not forked, and no index
 		response, err := parseResponse(codec.AppendOptional(append(header, sent...), nil))

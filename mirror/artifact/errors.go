@@ -77,7 +77,7 @@ func IsBadData(err error) bool {
 }
 
 // IsNeverCommitted reports whether a commit would fail again, because of its content or for another
-// reason. A leader of an older release reports both as [ErrVerification].
+// reason.
 func IsNeverCommitted(err error) bool {
 	return errors.Is(err, ErrVerification) || errors.Is(err, ErrCommitRefused)
 }

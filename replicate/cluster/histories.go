@@ -90,7 +90,7 @@ func (w *historyWatcher) meet(h peer.Hello) {
 	}
 }
 
-// observe handles the status of another member. Older releases send no sightings.
+// observe handles the status of another member.
 func (w *historyWatcher) observe(s *Status) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -11,7 +11,7 @@ import (
 )
 
 // The routes over which nodes tell each other of histories. The first also answers nodes of other
-// clusters that have the cluster token. Older releases have neither.
+// clusters that have the cluster token.
 //
 //	GET /v1/history?known=DIGEST   an answer, without the state if its digest is the known one
 //	GET /v1/sightings              the node's history.Sightings

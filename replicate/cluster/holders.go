@@ -47,7 +47,7 @@ type VersionCatalog interface {
 type Holder struct {
 	ID, Name, Zone string
 	Holds          bool
-	Known          bool // if false, Holds is meaningless: the member is unreachable or runs an old release
+	Known          bool // if false, Holds is meaningless: the member is unreachable
 	Cache          bool // the member caches only some zips (--cache-size)
 }
 

@@ -6,7 +6,6 @@ import (
 	"testing"
 
 	"modmirror/mirror/artifact"
-	"modmirror/replicate/peer"
 )
 
 // tileRecorder reports the tiles of each call to StoreTiles.
@@ -22,7 +21,7 @@ func (h tileRecorder) StoreTiles(_ context.Context, _ artifact.Record, sent []by
 	return nil
 }
 
-// A voter gets the tiles with the request. One of an older release gets the request that it knows.
+// A voter gets the tiles with the request.
 func TestAskToStoreTiles(t *testing.T) {
 	g := newRig(t)
 	spreader, dbs := &Spreader{raft: g.raft}, tileRecorder{sent: make(chan string, 1)}
@@ -31,16 +30,13 @@ func TestAskToStoreTiles(t *testing.T) {
 		t.Fatal(err)
 	}
 	s := &server{puller: &Puller{raft: g.raft}, sumDBs: dbs}
-	current, older := g.open("CURRENT"), g.open("OLDER")
-	s.handle(current)
-	older.Handle("POST /v1/hold", Answering(s.storeTiles))
-	for link, want := range map[*peer.Link]string{current: "tiles", older: ""} {
-		voter := link.Self().Member()
-		if err := spreader.sendTilesTo(t.Context(), voter, manifest, []byte("tiles")); err != nil {
-			t.Fatalf("%s: %v", voter.ID, err)
-		}
-		if got := <-dbs.sent; got != want {
-			t.Errorf("%s gets the tiles %q, want %q", voter.ID, got, want)
-		}
+	voter := g.open("VOTER")
+	s.handle(voter)
+
+	if err := spreader.sendTilesTo(t.Context(), voter.Self().Member(), manifest, []byte("tiles")); err != nil {
+		t.Fatal(err)
+	}
+	if got := <-dbs.sent; got != "tiles" {
+		t.Errorf("the voter gets %q, want the tiles", got)
 	}
 }

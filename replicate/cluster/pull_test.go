@@ -5,16 +5,13 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"io"
 	"io/fs"
 	"net/http"
 	"net/http/httptest"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"golang.org/x/mod/module"
@@ -158,11 +155,7 @@ func TestFetchWithinTheZone(t *testing.T) {
 	g = newRelayRig(t)
 	s = g.node("S", "here", other{has: no})
 	var here atomic.Bool
-	brings := 0
 	r = g.node("R", "here", other{has: here.Load, relay: func(q relayRequest) (any, error) {
-		if brings++; brings < 6 { // an older release answers before the blob has arrived
-			return relayAnswer{}, nil
-		}
 		if q.Background || !q.Bring || q.Module != "example.com/m" || q.Version != "v1.0.0" || q.Kind != uint8(artifact.Zip) || q.Size != int64(len(theBlob)) {
 			t.Errorf("the relay is asked %+v", q)
 		}
@@ -171,7 +164,7 @@ func TestFetchWithinTheZone(t *testing.T) {
 	}})
 	far = g.node("F", "there", other{has: yes})
 	from, err = g.fetch(g.want, Route{Siblings: []peer.Member{s}, Relays: []peer.Member{r}, Far: []peer.Member{far}})
-	g.check("the relay brings it", from, err, "R", "GET S", "bring R", "bring R", "bring R", "bring R", "bring R", "bring R", "GET R")
+	g.check("the relay brings it", from, err, "R", "GET S", "bring R", "GET R")
 	if n := g.fetcher.pulled.Load(); n != 0 {
 		t.Errorf("%d blobs were taken out of another zone", n)
 	}
@@ -186,7 +179,6 @@ func TestRelayFails(t *testing.T) {
 		"draining":  func(relayRequest) (any, error) { return nil, errDraining },
 		"rubbish":   func(relayRequest) (any, error) { return []byte("yes"), nil },
 		"it lied":   func(relayRequest) (any, error) { return relayAnswer{Here: true}, nil },
-		"old":       nil,
 	} {
 		g := newRelayRig(t)
 		bad := g.node("BAD", "here", other{has: no, relay: relay})
@@ -306,31 +298,6 @@ func TestWhoeverWaitsHurriesWhatArrives(t *testing.T) {
 		}
 		a.end()
 	}
-}
-
-// Older releases poll the relay instead of waiting in one request.
-func TestRelayAnswersTheRelease(t *testing.T) {
-	g := newRelayRig(t)
-	ref := g.want.Ref
-	synctest.Test(t, func(t *testing.T) {
-		a, _ := g.fetcher.arrivals.begin(t.Context(), ref.Digest, nil)
-		defer a.end()
-		q := fmt.Sprintf(`{"digest": %q, "size": %d}`, ref.Digest, ref.Size)
-		var last int64
-		for range 3 {
-			begin := time.Now()
-			answer, err := g.server.relay(httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/v1/relay", strings.NewReader(q)))
-			b, _ := json.Marshal(answer)
-			var said struct {
-				Here     bool
-				Received int64
-			}
-			if jerr := json.Unmarshal(b, &said); err != nil || jerr != nil || said.Here || said.Received <= last || time.Since(begin) > 10*time.Second {
-				t.Errorf("while the blob is on its way: %s after %v, %v; before: %d", b, time.Since(begin), err, last)
-			}
-			last = said.Received
-		}
-	})
 }
 
 // A second pull of a blob from another zone joins the first, and makes it urgent.

@@ -48,7 +48,7 @@ func isHeldUp(p stall.Progress, waited time.Duration) bool {
 	case stall.Downloading:
 		return p.IsDownloading()
 	}
-	return true // the download is queued behind others, or the owner runs an older release
+	return true // the download is queued behind others
 }
 
 // fetchInZone has one node of this zone fetch a zip, if any of them can.

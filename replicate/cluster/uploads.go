@@ -76,7 +76,7 @@ func (s *uploads) dropUselessSpares(need int) {
 	}
 
 	for _, u := range slices.Clone(s.running[need:]) {
-		sent := u.sent() // always 0 for an older release
+		sent := u.sent()
 		if sent > 0 && sent < 2*slowest.sent() && stall.IsSlow(sent, time.Since(u.began)) {
 			s.remove(u)
 			s.dropped = append(s.dropped, u.to)

@@ -17,7 +17,6 @@ var mayMatchErrorText = map[string]string{
 	"cmd/internal/config/warnings.go":  "finds flag names, in any wording",
 	"mirror/artifact/errors.go":        "responses of other proxies",
 	"mirror/artifact/errortext.go":     "renders errors for people",
-	"mirror/artifact/oldpeers.go":      "older releases",
 	"mirror/auth/oidc/oidc.go":         "errors of go-jose",
 	"mirror/base/egress/transport.go":  "errors of net/http",
 	"mirror/base/textfile/yaml.go":     "errors of the YAML parser",

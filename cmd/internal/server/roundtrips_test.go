@@ -241,7 +241,7 @@ func TestVersionSurvivesFollowerThatServedItFirst(t *testing.T) {
 	})
 }
 
-func TestDistantLeaderOfOlderRelease(t *testing.T) {
+func TestDistantLeaderThatIsStarting(t *testing.T) {
 	inZones(t, 1, farApart, func(z *zones) {
 		// A pattern with a host takes precedence over the node's own handler.
 		var refused atomic.Bool
@@ -254,7 +254,7 @@ func TestDistantLeaderOfOlderRelease(t *testing.T) {
 
 		z.get(z.outsideLeaderZone(config.RoleVoter), harness.ArtifactPath(z.add("m", 1, 1000)[0], artifact.Mod))
 		if !refused.Load() {
-			t.Error("the follower did not request the route that older releases lack")
+			t.Error("the follower did not request the route that a starting node lacks")
 		}
 	})
 }

@@ -272,7 +272,7 @@ func (s *Recorder) send(ctx context.Context, m peer.Member, req peer.Request) (i
 
 	_, _, err = cluster.ReadAnswer(resp)
 	if resp.StatusCode == http.StatusNotFound {
-		err = errors.New("it is starting, or runs an older release")
+		err = errors.New("it is starting")
 	}
 	return nil, err
 }
