@@ -435,21 +435,6 @@ func TestEdgeOfARestoredCentre(t *testing.T) {
 	s.WaitFor("the row at the restored centre", hasRow, func() string { return who })
 }
 
-// An older release ignores the field "edge", and would hand out an ordinary token.
-func TestTokenForAnEdgeAtAnOlderRelease(t *testing.T) {
-	t.Parallel()
-	var revoked atomic.Bool
-	old := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		revoked.Store(r.URL.Path == "/v1/tokens/revoke")
-		io.WriteString(w, `{"name":"paris","kind":"ci"}`)
-	}))
-	defer old.Close()
-	out, code := harness.NewSite(t).RunWithExitCode("token", "add", "paris", "--edge", "--server", old.URL)
-	if code == 0 || !strings.Contains(out, "too old for edges") || strings.Contains(out, "mmt_") || !revoked.Load() {
-		t.Errorf("exit code %d, revoked: %v, output: %s", code, revoked.Load(), out)
-	}
-}
-
 // A hold is the centre's decision, which an edge only passes on. Its row must name the client.
 func TestHoldAtAnEdgeIsInTheLedger(t *testing.T) {
 	t.Parallel()

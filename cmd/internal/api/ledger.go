@@ -19,6 +19,6 @@ type Affected struct {
 	ledger.Answer
 	Versions   map[string][]string           `json:"versions"`   // ids of advisories, by module@version
 	Advisories map[string]*advisory.Advisory `json:"advisories"` // by id
-	// Selected is the advisory ID that the query asked about, if any. Older releases omit it.
+	// Selected is the advisory ID that the query asked about, if any.
 	Selected string `json:"selected,omitempty"`
 }

@@ -30,7 +30,7 @@ type MemberChange struct {
 	By   string `json:"by,omitempty"`
 }
 
-// MemberRemoved is the response to the removal of a member. Older releases respond with plain text.
+// MemberRemoved is the response to the removal of a member.
 type MemberRemoved struct {
 	LedgerKept bool `json:"ledgerKept"` // the leader has taken over its download history
 }
@@ -129,7 +129,7 @@ type Status struct {
 	Problems []string `json:"problems"`
 	Offline  bool     `json:"offline"`
 	Upstream []string `json:"upstream"`
-	// Sources has the state of each source. Older releases omit it.
+	// Sources has the state of each source.
 	Sources []SourceState `json:"sources,omitempty"`
 	// Private maps each private module pattern to whether its source is currently unreachable.
 	Private   map[string]bool  `json:"private,omitempty"`

@@ -23,7 +23,7 @@ func blocksCommand() *cobra.Command {
 		Long: `Blocks lists the versions that the upstream reports as malicious. Their states are:
 
   blocked  all nodes refuse the version
-  pending  only this node refuses it, until there is a quorum and feature level 8
+  pending  only this node refuses it, until there is a quorum
   suspect  it is still served, because too many modules were blocked at once
 
 A block ends when its upstream serves the version again. To serve the version before that, add a

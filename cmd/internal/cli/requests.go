@@ -56,7 +56,7 @@ and accepts no admin token, so run the command on its machine to see all clients
 		q.Since, q.At = withZone(q.Since, now), withZone(q.At, now)
 		list, err := api.ListRequests.Call(cmd.Context(), target, q)
 		if errors.As(err, new(client.NotFoundError)) {
-			return errors.New("the node is starting, or runs an older release, which keeps no requests; query another node")
+			return errors.New("the node is starting; try again, or query another node")
 		}
 		if err != nil {
 			return err

@@ -74,13 +74,17 @@ backup     3h ago`
 
 func TestBriefStatusHidesNoFault(t *testing.T) {
 	for want, edit := range map[string]func(*api.Status){
-		"draining":                 func(s *api.Status) { s.Ready = "draining" },
-		"no room":                  func(s *api.Status) { s.Writes = "no room" },
-		"with 1 problem":           func(s *api.Status) { s.Problems = []string{strings.Repeat("long ", 50)} },
-		"TOO SLOW":                 func(s *api.Status) { s.Scrub.Late = true },
-		"1 not repaired":           func(s *api.Status) { s.Scrub.Health.Unhealed = 1 },
-		"example.com: unreachable": func(s *api.Status) { s.Private = map[string]bool{"example.com": true} },
-		"db.test: unreachable":     func(s *api.Status) { s.Databases[0].Sources[0].Failing = true },
+		"draining":       func(s *api.Status) { s.Ready = "draining" },
+		"no room":        func(s *api.Status) { s.Writes = "no room" },
+		"with 1 problem": func(s *api.Status) { s.Problems = []string{strings.Repeat("long ", 50)} },
+		"TOO SLOW":       func(s *api.Status) { s.Scrub.Late = true },
+		"1 not repaired": func(s *api.Status) { s.Scrub.Health.Unhealed = 1 },
+		"example.com: unreachable": func(s *api.Status) {
+			s.Sources = []api.SourceState{{Kind: api.PrivateSource, Name: "example.com", State: "unreachable"}}
+		},
+		"db.test: unreachable": func(s *api.Status) {
+			s.Sources = []api.SourceState{{Kind: api.DatabaseSource, Name: "db.test", State: "unreachable"}}
+		},
 	} {
 		t.Run(want, func(t *testing.T) {
 			out := statusText(t, screen{wraps: true, brief: true}, edit)

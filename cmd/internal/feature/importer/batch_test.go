@@ -96,13 +96,11 @@ func TestWhenRequestsGoAlone(t *testing.T) {
 		replies []api.BatchReply
 		err     error
 		final   bool
-		batches int // for two requests
 	}{
-		"a refused version": {[]api.BatchReply{replyOf(artifact.ErrVerification)}, nil, true, 2},
-		"an election":       {[]api.BatchReply{replyOf(artifact.ErrNoQuorum)}, nil, false, 2},
-		"too few replies":   {[]api.BatchReply{}, nil, false, 2},
-		"no response":       {nil, errNoNode, false, 2},
-		"an older node":     {nil, errOldNode, false, 1},
+		"a refused version": {[]api.BatchReply{replyOf(artifact.ErrVerification)}, nil, true},
+		"an election":       {[]api.BatchReply{replyOf(artifact.ErrNoQuorum)}, nil, false},
+		"too few replies":   {[]api.BatchReply{}, nil, false},
+		"no response":       {nil, errNoNode, false},
 	} {
 		sent := 0
 		b := &batcher{send: func(context.Context, []byte) ([]byte, error) {
@@ -116,8 +114,8 @@ func TestWhenRequestsGoAlone(t *testing.T) {
 				t.Errorf("%s: ok = %v", name, ok)
 			}
 		}
-		if sent != c.batches {
-			t.Errorf("%s: %d batches, want %d", name, sent, c.batches)
+		if sent != 2 {
+			t.Errorf("%s: %d batches, want one for each request", name, sent)
 		}
 	}
 }
