@@ -83,11 +83,5 @@ func TestBriefings(t *testing.T) {
 		wantAsked(4*time.Minute, "a.test/m")
 		touch("c.test/m", guard.Survey{Findings: found})
 		wantAsked(4*time.Minute, "a.test/m")
-
-		centre.change(func() { centre.old = true })
-		pass(6 * time.Minute)
-		if s.Findings("a.test/m") != nil {
-			t.Error("the edge keeps findings that a downgraded centre cannot end")
-		}
 	})
 }

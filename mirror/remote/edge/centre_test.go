@@ -40,7 +40,6 @@ type fakeCentre struct {
 	mark     Mark
 	index    uint64
 	rules    string
-	old      bool // it has protocol 1
 	issuers  Issuers
 	modules  map[string]Briefing
 	touched  []string          // for the next poll
@@ -193,9 +192,6 @@ func (c *fakeCentre) answer(r *http.Request) (*http.Response, error) {
 			news.Issuers = &c.issuers
 		}
 		news.Protocol, news.Changed, c.touched = rules.Protocol, c.touched, nil
-		if c.old {
-			news.Protocol, news.Changed, news.Issuers = 0, nil, nil
-		}
 		answer = news
 	case ModulesPath:
 		a := Briefings{Modules: map[string]Briefing{}}

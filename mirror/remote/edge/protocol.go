@@ -23,7 +23,7 @@ const (
 	ReadersPath = "/v1/edge/readers" // takes [Credentials] and returns [Readers]
 	SumsPath    = "/v1/edge/sums"    // takes a [module.Version] and returns [Sums]
 	LedgerPath  = "/v1/edge/ledger"  // takes a [Batch] and returns an empty object
-	ModulesPath = "/v1/edge/modules" // takes [Modules] and returns [Briefings]; added in protocol 2
+	ModulesPath = "/v1/edge/modules" // takes [Modules] and returns [Briefings]
 	FeedPath    = "/v1/edge/feed"    // takes a [Feed] and returns the feed's contents, unsigned
 )
 
