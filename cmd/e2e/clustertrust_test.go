@@ -14,7 +14,7 @@ import (
 // certificateFlags returns the flags that give a node its certificate.
 func certificateFlags(a *harness.Authority, name string) []string {
 	at := func(file string) string { return filepath.Join(a.Dir, file) }
-	return []string{"--tls-ca", at("ca.pem"), "--tls-cert", at(name + ".pem"), "--tls-key", at(name + ".key")}
+	return []string{"--peer-ca", at("ca.pem"), "--peer-cert", at(name + ".pem"), "--peer-key", at(name + ".key")}
 }
 
 // Nodes with the operator's certificates form a cluster. A node with an expired certificate is

@@ -55,7 +55,7 @@ func TestConfigCheck(t *testing.T) {
 		wantOutput(t, check(flag, "nonsense"), 2, flag)
 	}
 	empty := configFileWith(t, "\n") // as the systemd unit passes it
-	wantOutput(t, check("--cluster-token-file", empty, "--tls-ca", "a", "--tls-cert", "b", "--tls-key", "c"), 0)
+	wantOutput(t, check("--cluster-token-file", empty, "--peer-ca", "a", "--peer-cert", "b", "--peer-key", "c"), 0)
 	wantOutput(t, check("--cluster-token-file", empty, "--join", "a:1"), 2, "/etc/modmirror/cluster-token")
 }
 

@@ -258,3 +258,7 @@ func EnsureToken(file string) error {
 	}
 	return nil
 }
+
+// NotForHTTPS is a hint that is appended to errors about --peer-ca, --peer-cert and --peer-key.
+const NotForHTTPS = "--peer-cert is for the internal port between nodes; " +
+	"for HTTPS, set --listen-cert and --listen-key"

@@ -32,7 +32,7 @@ func TestPathsAsPeopleWriteThem(t *testing.T) {
 data-dir: ~/data
 access-log: Off
 own-sumdb-key-file: [$HOME/c]
-tls-ca: “${HOME}/d”
+peer-ca: “${HOME}/d”
 private: [{match: a.example, token-file: ~/e}]`)
 
 	want := []string{"/home/me/a", "/home/me/b", "/home/me/c", "/home/me/d", "/home/me/e"}
@@ -60,27 +60,8 @@ func TestRepeatedFlagWarns(t *testing.T) {
 	}
 }
 
-func TestOldNames(t *testing.T) {
-	for _, names := range [][2]string{{"tls", "peer"}, {"peer", "tls"}} {
-		t.Run(names[0], func(t *testing.T) {
-			t.Setenv(Variable(names[1]+"-ca"), "variable")
-			t.Setenv(Variable(names[0]+"-cert"), "variable")
-			file := strings.ReplaceAll("{X-ca: file, X-cert: file, X-key: file}", "X", names[1])
-			c, fs, err := loadNode(t, "--"+names[0]+"-ca flag", file)
-
-			if got := c.Cluster.TLS; err != nil || got.CA != "flag" || got.Cert != "variable" || got.Key != "file" {
-				t.Errorf("got %+v, %v", got, err)
-			}
-			if source := Source(fs.Lookup("peer-key")); source != "f:1" || !fs.Lookup("tls-key").Hidden {
-				t.Errorf("--peer-key is from %s, or its old name is visible", source)
-			}
-		})
-	}
-
-	if _, _, err := loadNode(t, "", "tls-ca: a\npeer-ca: b"); err == nil {
-		t.Error("a file can have both names of a setting")
-	}
-	c, _, _ := loadNode(t, "--tls-cert a --tls-key b", "{}")
+func TestPeerCertificateIsNotTakenForHTTPS(t *testing.T) {
+	c, _, _ := loadNode(t, "--peer-cert a --peer-key b", "{}")
 	if err := c.Validate(); err == nil || !strings.Contains(err.Error(), "--listen-cert") {
 		t.Errorf("Validate = %v, want advice for HTTPS", err)
 	}

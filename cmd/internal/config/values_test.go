@@ -56,8 +56,6 @@ func TestDoubtfulSettingsAreWarnings(t *testing.T) {
 		return c, fs, Locate(fs, c.Private.Validate())
 	}
 	for file, want := range map[string]string{
-		"private: [a.example/team/.*]":           "--private (from f:1): a.example/team/.* is not a glob as in GOPRIVATE, and is read as a.example/team/*",
-		`private: ['^.*\.example/.+']`:           "is read as *.example/*",
 		"private: [a.example/**/x, '*.example']": "one element only",
 		"low-disk: 20":                           "this is 20 bytes",
 		"low-disk: 90%":                          "free part",
@@ -77,8 +75,10 @@ func TestDoubtfulSettingsAreWarnings(t *testing.T) {
 	if _, fs, err := read("upstream: http://a, http://b | direct\nlow-disk: 5%\nprivate: [gopkg.in/a.*]"); err != nil || Warnings(fs) != nil {
 		t.Errorf("sound settings: %q, %v", Warnings(fs), err)
 	}
-	if _, _, err := read("private: [.*]"); err == nil {
-		t.Error(".* makes every module private after an upgrade")
+	for _, regexp := range []string{".*", "a.example/team/.*", `'^.*\.example/.+'`, `'a\.example/.+'`} {
+		if _, _, err := read("private: [" + regexp + "]"); err == nil {
+			t.Errorf("%s is accepted, though it matches no module", regexp)
+		}
 	}
 	for _, opens := range []string{"public: true", "read: anyone"} {
 		_, _, err := read("private: [{match: a.example/.*, " + opens + "}]")
