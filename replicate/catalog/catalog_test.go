@@ -3,14 +3,9 @@ package catalog
 import (
 	"errors"
 	"runtime"
-	"strings"
 	"sync"
 	"testing"
 	"time"
-
-	"go.etcd.io/bbolt"
-
-	"modmirror/mirror/artifact"
 )
 
 // A hanging write does not block reads, even while Replace or Close waits for it.
@@ -49,31 +44,5 @@ func TestReadsPassAHangingWrite(t *testing.T) {
 			<-over
 			<-over
 		})
-	}
-}
-
-// The own log rows of an unreleased build are refused. They would be read as a different log, which
-// a key could then sign.
-func TestOwnLogOfUnreleasedBuildIsRefused(t *testing.T) {
-	path := Path(t.TempDir())
-	if err := Create(path); err != nil {
-		t.Fatal(err)
-	}
-	db, err := openDB(path, false)
-	if err != nil {
-		t.Fatal(err)
-	}
-	err = db.Update(func(tx *bbolt.Tx) error {
-		b, err := tx.CreateBucketIfNotExists(bucketLog)
-		if err != nil {
-			return err
-		}
-		return b.Put([]byte(artifact.OwnLog+"\x00"), []byte("row"))
-	})
-	if err := errors.Join(err, db.Close()); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := openDB(path, true); err == nil || !strings.Contains(err.Error(), "modmirror import URL") {
-		t.Errorf("openDB: %v, want a refusal with the way out", err)
 	}
 }

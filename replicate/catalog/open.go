@@ -1,7 +1,6 @@
 package catalog
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -15,7 +14,6 @@ import (
 	"go.etcd.io/bbolt"
 	berrors "go.etcd.io/bbolt/errors"
 
-	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk"
 )
 
@@ -92,13 +90,6 @@ func checkStructure(tx *bbolt.Tx, path string) error {
 	}
 	if f[0] != catalogFormat {
 		return UnknownFormat(path, f[0], catalogFormat)
-	}
-
-	if b := tx.Bucket(bucketLog); b != nil {
-		if k, _ := b.Cursor().First(); bytes.HasPrefix(k, []byte(artifact.OwnLog)) {
-			return fmt.Errorf("%s has private versions in the format of an unreleased build: serve it with that build, and move to a new data directory with modmirror import URL",
-				path)
-		}
 	}
 	return nil
 }
