@@ -16,8 +16,7 @@ import (
 const checkPod = "modmirror-check-unless-skipupgradechecks"
 
 func startsNode(pod *core.Pod) bool {
-	isTestStart := func(v core.EnvVar) bool { return v.Name == "MODMIRROR_TEST_START" }
-	return slices.ContainsFunc(pod.Spec.Containers[0].Env, isTestStart)
+	return slices.Contains(pod.Spec.Containers[0].Args, "--test-start")
 }
 
 // wantRefusal checks that an error has the reason, and names the value that skips the checks.

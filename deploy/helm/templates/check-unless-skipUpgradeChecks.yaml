@@ -88,6 +88,9 @@ spec:
         - config
         - check
         - --changed
+        {{- if $startsNode }}
+        - --test-start
+        {{- end }}
         {{- range rest $node.args }}
         {{- /* This pod's own name can be too long for a node. */}}
         {{- $arg := replace "$(POD_NAME)" (print $name "-0") . }}
@@ -95,9 +98,6 @@ spec:
         {{- end }}
       env:
         - {name: ADVICE_ON_FAILURE, value: {{ include "modmirror.howToSkip" . | quote }}}
-        {{- if $startsNode }}
-        - {name: MODMIRROR_TEST_START, value: "true"} # the image of an earlier release would reject the flag
-        {{- end }}
         {{- range $node.env }}
         {{- if and .valueFrom (not $.Chart.IsRoot) }}
         {{- with or .valueFrom.secretKeyRef .valueFrom.configMapKeyRef }}{{ $_ := set . "optional" true }}{{ end }}

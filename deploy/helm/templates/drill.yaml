@@ -36,19 +36,20 @@ spec:
                 - --check
                 - --config=/config/modmirror.yaml
                 - --temp-dir=/scratch
+                - --peer={{ include "modmirror.anyNode" $ }}
+                - --cluster-token-file=/token/cluster-token
                 {{- if $decrypts }}
                 - --identity=/key/identity
                 {{- end }}
                 {{- range $drill.args }}
                 - {{ quote . }}
                 {{- end }}
+              {{- with $.Values.env }}
               env:
-                # These are variables, because the image of an earlier release rejects them as flags of restore.
-                - {name: MODMIRROR_PEER, value: {{ include "modmirror.anyNode" $ | quote }}}
-                - {name: MODMIRROR_CLUSTER_TOKEN_FILE, value: /token/cluster-token}
-                {{- range $.Values.env }}
+                {{- range . }}
                 - {{ toJson . }}
                 {{- end }}
+              {{- end }}
               volumeMounts:
                 {{- include "modmirror.configMounts" $ | nindent 16 }}
                 - {name: scratch, mountPath: /scratch}

@@ -87,7 +87,7 @@ spec:
     # It keeps the node stopped if the pod is in maintenance.pods. No probe restarts an init container.
     - name: maintenance
       {{- include "modmirror.container" . | nindent 6 }}
-      args: [$(MAINTENANCE_COMMAND)]
+      args: [pause]
       envFrom:
         - configMapRef: {name: {{ $name }}-maintenance}
       env: {{- include "modmirror.maintenanceEnv" . | nindent 8 }}
@@ -113,7 +113,7 @@ spec:
         {{- end }}
       env:
         # With the exit code 1, the node would never start, and a retry would replace the report in the log.
-        # This is a variable, because the image of an earlier release rejects the flag.
+        # This is a variable, because the image of 0.10.0 rejects the flag.
         - {name: MODMIRROR_ALLOW_LOSS, value: "true"}
         {{- range .Values.env }}
         - {{ toJson . }}
