@@ -36,9 +36,7 @@ settings:
   advertise: Set it if the detected address is wrong, as it can be with NAT, containers or several networks.
   voters: Further nodes join as nonvoters, which store and serve modules but do not vote.
   on-quorum-loss: "`passthrough` commits them [when the quorum returns](cluster.md#without-a-quorum)."
-  peer-ca: Also called `--tls-ca`.
-  peer-cert: It must allow both server and client use. Also called `--tls-cert`.
-  peer-key: Also called `--tls-key`.
+  peer-cert: It must allow both server and client use.
   pull-limit: "`0` means no limit."
   zone: Voters are spread over the [zones](cluster.md#span-several-datacenters), and a node prefers to copy from its own zone.
   raft-profile: >-
@@ -145,8 +143,6 @@ metrics:
   modmirror_own_sumdb_behind: These versions are stored, but have no record in the database yet.
   modmirror_own_sumdb_state: "`inherited` means that signing is paused [after a restore](checksum-database.md#after-a-restore-or-recovery)."
   modmirror_sumdb_unknown_head_lines_total: The database may have extended its format since this release of modmirror.
-  modmirror_blobs_unproven: It remains for older dashboards.
-  modmirror_blobs_unproven_bytes: It remains for older dashboards.
   modmirror_blobs_held_leaves: If it equals `modmirror_replicate_leaves`, the node has caught up.
   modmirror_cluster_under_replicated_blobs: >-
     It is a range, because nodes report how many blobs they lack, but not which.
