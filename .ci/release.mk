@@ -10,6 +10,12 @@ version: ## copy the number in cmd/modmirror/VERSION into the Helm chart
 screenshots: chromium ## regenerate the screenshots in docs/images with Chromium
 	$(GO_TEST) -tags browser -run '^TestBrowserScreenshots$$' ./cmd/e2e/browser -screenshots
 
+record-interface: ## at the commit of a release: record its commands, settings, routes, metrics and JSON keys anew
+	$(GO_TEST) -tags long -run '^TestReleased' ./cmd/modmirror -release.record
+
+record-data: linux ## after a release: have it write the stored data that later commits must open
+	$(IN_MEMORY) $(GO_TEST) -tags long -timeout 20m -run 'OfRelease$$/$(LAST_RELEASE)' ./cmd/e2e -release.record
+
 release-check: linux ## before a release: the tests that are too slow for each commit
 	+@.ci/stages race sim differential wan failover memory fuzz mutants govulncheck clients collector platforms containers published kubernetes
 

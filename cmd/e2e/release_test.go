@@ -1,4 +1,4 @@
-//go:build slow
+//go:build long
 
 package e2e
 
@@ -28,9 +28,21 @@ type ruledModules struct {
 }
 
 func addRuledModules(s *harness.Company) ruledModules {
-	return ruledModules{company: s, public: s.AddPublic("lib"), private: s.AddPrivate("plans"),
-		denied: s.AddPublic("denied"), removed: s.AddPublic("removed")}
+	for _, name := range []string{"lib", "denied", "removed"} {
+		s.AddPublic(name)
+	}
+	s.AddPrivate("plans")
+	return ruledModulesOf(s)
 }
+
+// ruledModulesOf returns the versions that the sources of s already have.
+func ruledModulesOf(s *harness.Company) ruledModules {
+	return ruledModules{company: s,
+		public: firstVersion("example.com/lib"), private: firstVersion(harness.CompanyHost + "/plans"),
+		denied: firstVersion("example.com/denied"), removed: firstVersion("example.com/removed")}
+}
+
+func firstVersion(path string) module.Version { return module.Version{Path: path, Version: "v1.0.0"} }
 
 // fetch makes the mirror store all four versions. The reader needs the right to the private one.
 func (m ruledModules) fetch(reader *harness.Process) {
@@ -42,28 +54,36 @@ func (m ruledModules) fetch(reader *harness.Process) {
 	}
 }
 
-// refuse applies the policy and then the removal, with the commands and at the mirror of s.
-func (m ruledModules) refuse(s *harness.Site) {
+// refuse applies the policy and then the removal, with the commands of s. The flags of target make
+// a command reach the mirror.
+func (m ruledModules) refuse(s *harness.Site, target ...string) {
 	s.T.Helper()
 	policy := m.company.Write("policy.yaml", "rules: [{deny: "+m.denied.Path+", reason: suspicion}]")
-	s.MustRun("policy", "apply", policy, "--data-dir", s.Data)
-	s.MustRun("remove", m.removed.String(), "--reason", "licence", "--data-dir", s.Data)
+	s.MustRun(append([]string{"policy", "apply", policy}, target...)...)
+	s.MustRun(append([]string{"remove", m.removed.String(), "--reason", "licence"}, target...)...)
 }
 
 // check verifies that p serves the allowed versions, and refuses the others with their reasons.
 func (m ruledModules) check(p *harness.Process, token string) {
 	s := m.company
 	s.T.Helper()
-	reader := harness.CompanyLogin(p, token)
+	m.checkPublic(p)
 	for _, kind := range []artifact.Kind{artifact.Mod, artifact.Zip} {
-		s.WantResponse(p, harness.ArtifactPath(m.public, kind), http.StatusOK,
-			string(s.Upstream.Artifact(m.public, kind)))
-		s.WantResponse(reader, harness.ArtifactPath(m.private, kind), http.StatusOK,
+		s.WantResponse(harness.CompanyLogin(p, token), harness.ArtifactPath(m.private, kind), http.StatusOK,
 			string(s.Vault.Artifact(m.private, kind)))
 	}
-	s.WantResponse(p, lookupPath(m.public), http.StatusOK, s.Record(m.public))
 
 	s.WantStatus(p, zipAt(m.private), http.StatusUnauthorized)
 	s.WantResponse(p, zipAt(m.denied), http.StatusForbidden, "suspicion")
 	s.WantResponse(p, zipAt(m.removed), http.StatusForbidden, "licence")
+}
+
+func (m ruledModules) checkPublic(p *harness.Process) {
+	s := m.company
+	s.T.Helper()
+	for _, kind := range []artifact.Kind{artifact.Mod, artifact.Zip} {
+		s.WantResponse(p, harness.ArtifactPath(m.public, kind), http.StatusOK,
+			string(s.Upstream.Artifact(m.public, kind)))
+	}
+	s.WantResponse(p, lookupPath(m.public), http.StatusOK, s.Record(m.public))
 }

@@ -1,4 +1,4 @@
-//go:build slow
+//go:build long
 
 package e2e
 
@@ -19,8 +19,8 @@ func privateFlagWithUploads(s *harness.Company) string {
 	return s.PrivateFlag("{match: " + harness.CompanyHost + "/sdk, uploads: true}")
 }
 
-// uploadData is state that the fifth release adds: an upload, a token that may publish, a licence
-// rule, and their entries in the audit log.
+// uploadData is an upload, a token that may publish, a licence rule, and their entries in the audit
+// log.
 type uploadData struct {
 	company              *harness.Company
 	publisher            string // a token
@@ -32,19 +32,23 @@ type uploadData struct {
 func seedUploads(s *harness.Company, old *harness.Site, p *harness.Process, target ...string) *uploadData {
 	s.T.Helper()
 	run := func(args ...string) string { return old.MustRun(slices.Concat(args, target)...) }
-	u := &uploadData{
-		company:    s,
-		uploaded:   s.AddPrivate("sdk"),
-		relicensed: s.Add("example.com/relicensed@v1.0.0\n-- LICENSE --\nBusiness Source License 1.1\n"),
-	}
+	sdk := s.AddPrivate("sdk").Path
+	s.Add("example.com/relicensed@v1.0.0\n-- LICENSE --\nBusiness Source License 1.1\n")
 
-	u.publisher = strings.TrimSpace(run("token", "add", "release", "--publish", u.uploaded.Path, "--read", u.uploaded.Path))
+	publisher := run("token", "add", "release", "--publish", sdk, "--read", sdk, "--expires=never")
+	u := uploadDataOf(s, strings.TrimSpace(publisher))
 	u.upload(p, u.zip(), http.StatusCreated)
 
 	s.WantStatus(p, zipAt(u.relicensed), http.StatusOK)
 	run("policy", "apply", s.Write("licences.yaml",
 		"rules: [{deny: example.com/denied, reason: suspicion}, {licenses: MIT, unknown: allow}]"))
 	return u
+}
+
+// uploadDataOf describes the state that [seedUploads] has created.
+func uploadDataOf(s *harness.Company, publisher string) *uploadData {
+	return &uploadData{company: s, publisher: publisher,
+		uploaded: firstVersion(harness.CompanyHost + "/sdk"), relicensed: firstVersion("example.com/relicensed")}
 }
 
 func (u *uploadData) zip() []byte { return u.company.Vault.Artifact(u.uploaded, artifact.Zip) }
@@ -56,11 +60,8 @@ func (u *uploadData) upload(p *harness.Process, zip []byte, want int) {
 	}
 }
 
-// check verifies the state at p, which the flags of target reach. It does nothing if u is nil.
+// check verifies the state at p, which the flags of target reach.
 func (u *uploadData) check(p *harness.Process, target ...string) {
-	if u == nil {
-		return
-	}
 	s := u.company
 	s.T.Helper()
 

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"net/url"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -122,7 +123,7 @@ func testSingleNodeAtSameLevel(s *harness.Company, old *harness.Site) {
 	}
 }
 
-// rollbackSite is a cluster of three nodes, and an edge that fetches from the first.
+// rollbackSite is a cluster of three nodes, and an edge that fetches from one of them.
 type rollbackSite struct {
 	*harness.Company
 	old    *harness.Site // runs the commands of the previous release
@@ -154,8 +155,9 @@ func newRollbackSite(t *testing.T) *rollbackSite {
 	s.laptop = s.Laptop(s.Nodes[0].URL, nil)
 
 	edgeToken := s.run(s.old, "token", "add", "office", "--edge", "--read", harness.CompanyHost)
-	s.office = &branchOffice{Company: s.Company, link: &httptest.Server{URL: s.Nodes[0].URL},
-		dir: filepath.Join(s.Dir, "edge"), token: s.Write("edge-token", edgeToken)}
+	s.Write("edge-token", edgeToken)
+	s.office = newCutOffice(s.Company)
+	s.linkEdgeTo(s.Nodes[0])
 	s.edge = s.office.startEdgeOf(s.old.Bin)
 	return s
 }
@@ -166,25 +168,44 @@ func (s *rollbackSite) run(release *harness.Site, args ...string) string {
 	return strings.TrimSpace(release.MustRun(s.ArgsFor(s.Nodes[0], args...)...))
 }
 
-// install restarts one node after the other with a release, while builds fetch new modules. Then
-// it restarts the edge.
+// linkEdgeTo sends the edge's new requests to a node, as a load balancer would.
+func (s *rollbackSite) linkEdgeTo(n *harness.Node) {
+	s.office.target.Store(&url.URL{Scheme: "http", Host: n.Listen})
+}
+
+// install restarts one node after the other with a release, while builds fetch new modules from the
+// cluster and from the edge. Then it restarts the edge.
 func (s *rollbackSite) install(release *harness.Site) {
 	s.T.Helper()
-	var modules []module.Version
-	for i := range 20 {
-		modules = append(modules, s.AddPublic(fmt.Sprintf("build%d-%d", len(s.phases), i)))
-	}
 	front := httptest.NewServer(s.NewBalancer())
 	defer front.Close()
 
-	running := startBuilds(s.Cluster, front.URL, modules)
-	for _, n := range s.Nodes {
-		replaceBinary(s.Cluster, n, release.Bin)
-		waitMoreBuilds(s.Cluster, running)
+	var running []*builds
+	for name, proxy := range map[string]string{"cluster": front.URL, "edge": s.edge.URL} {
+		var modules []module.Version
+		for i := range 40 {
+			modules = append(modules, s.AddPublic(fmt.Sprintf("%s%d-%d", name, len(s.phases), i)))
+		}
+		running = append(running, startBuilds(s.Cluster, proxy, modules))
 	}
-	running.stop.Store(true)
-	if err := <-running.ended; err != nil {
-		s.T.Fatal(err)
+
+	waitBuilds := func() {
+		for _, b := range running {
+			waitMoreBuilds(s.Cluster, b)
+		}
+	}
+	for i, n := range s.Nodes {
+		s.linkEdgeTo(s.Nodes[(i+1)%len(s.Nodes)])
+		replaceBinary(s.Cluster, n, release.Bin)
+		waitBuilds()
+	}
+
+	for _, b := range running {
+		b.stop.Store(true)
+		if err := <-b.ended; err != nil {
+			s.T.Error(err)
+		}
+		s.T.Logf("%d builds", b.count.Load())
 	}
 	s.WaitInSync()
 

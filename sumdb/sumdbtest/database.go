@@ -9,6 +9,7 @@ import (
 	"encoding/base64"
 	"encoding/binary"
 	"fmt"
+	"io"
 	"maps"
 	"slices"
 	"sync"
@@ -64,8 +65,10 @@ func New(name string) *Database {
 	}
 }
 
-func newSigner(name string) (note.Signer, string) {
-	skey, vkey, err := note.GenerateKey(rand.Reader, name)
+func newSigner(name string) (note.Signer, string) { return signerFrom(rand.Reader, name) }
+
+func signerFrom(random io.Reader, name string) (note.Signer, string) {
+	skey, vkey, err := note.GenerateKey(random, name)
 	if err != nil {
 		panic(err)
 	}
