@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net/http"
-	"os"
 	"path/filepath"
 	"regexp"
 	"runtime"
@@ -28,10 +27,10 @@ import (
 	"modmirror/replicate/peer"
 )
 
-// The files in testdata/release list what the last release offers to its users, one item a line.
+// The files in testdata/release list what the manual of the last release shows, one item a line.
 // Each test here collects the same items from this tree, and fails if one is gone.
 
-var recordRelease = flag.Bool("release.record", false, "add the items of this tree to testdata/release")
+var recordRelease = flag.Bool("release.record", false, "replace testdata/release with the items of this tree")
 
 // releasedItems returns the lines of a file in testdata/release, without comments.
 func releasedItems(t *testing.T, name string) (items []string) {
@@ -41,30 +40,25 @@ func releasedItems(t *testing.T, name string) (items []string) {
 			items = append(items, strings.TrimSuffix(line, "\n"))
 		}
 	}
-	if len(items) == 0 && !*recordRelease {
+	if len(items) == 0 {
 		t.Fatalf("testdata/release/%s is empty", name)
 	}
 	return items
 }
 
-// keepsRelease fails the test for each item of a file that is missing from have. Recording adds
-// items and removes none.
+// keepsRelease fails the test for each item of a file that is missing from have. Recording replaces
+// the file instead.
 func keepsRelease(t *testing.T, name string, have []string) {
 	t.Helper()
-	want := releasedItems(t, name)
-	for _, item := range want {
+	if *recordRelease {
+		recordItems(t, name, have)
+		return
+	}
+
+	for _, item := range releasedItems(t, name) {
 		if !slices.Contains(have, item) {
 			t.Errorf("testdata/release/%s: this is gone or has changed: %s", name, item)
 		}
-	}
-	if !*recordRelease || t.Failed() {
-		return
-	}
-	file := filepath.Join("testdata", "release", name)
-	comment, _, _ := strings.Cut(harness.ReadFile(t, file), "\n")
-	all := slices.Compact(slices.Sorted(slices.Values(have)))
-	if err := os.WriteFile(file, []byte(comment+"\n"+strings.Join(all, "\n")+"\n"), 0o600); err != nil {
-		t.Fatal(err)
 	}
 }
 
