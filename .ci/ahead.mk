@@ -15,6 +15,9 @@ ahead/chart:
 
 ahead/slow: ahead/last-release ;
 
+ahead/race-cluster:
+	CGO_ENABLED=1 $(COMPILE) -race -test $(CLUSTER_PACKAGES)
+
 ahead/faults:
 	$(COMPILE) -tags faults ./cmd/modmirror
 

@@ -42,6 +42,13 @@ slow: linux balancers squid ## upgrades and rollbacks with the last release, whi
 	$(GO_TEST) -tags long,slow -timeout 20m $(call only,$(call tests_in,$(call tagged,slow,cmd/e2e))) ./cmd/e2e
 	$(GO_TEST) ./mirror/store ./mirror/base/disk
 
+RACE = $(IN_MEMORY) CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 go test -race -vet=off -parallel 3 -timeout 40m
+CLUSTER_PACKAGES = ./cmd/internal/server ./cmd/internal/server/membership ./mirror ./mirror/fetch/... ./mirror/guard \
+	./mirror/store/... ./replicate/... ./sumdb/...
+
+race-cluster: cc ## the race detector on the cluster's code, with the quick tests
+	$(RACE) -short $(CLUSTER_PACKAGES)
+
 # Without the race detector, which makes processes so slow that they lose each other without any fault.
 faults: linux ## fault injection: kill, pause and partition real processes; CHAOS=10m runs longer, CHAOS_SEED=7 reproduces a run
 	$(GO_TEST) -tags faults ./mirror/base/disk/fault

@@ -25,16 +25,9 @@ release-check: linux ## before a release: the tests that are too slow for each c
 memory: ## heavy loads must fit the memory that the manual asks for; MEMORY=tags runs one
 	$(MAKE) bench BENCH=memory
 
-RACE = $(IN_MEMORY) CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 go test -race -vet=off -parallel 3 -timeout 40m
-CLUSTER_PACKAGES = ./cmd/internal/server ./cmd/internal/server/membership ./mirror ./mirror/fetch/... ./mirror/store/... \
-	./replicate/... ./sumdb/...
-
 # TestNoDeadCode runs none of the product's code, and go/types has a data race of its own (go.dev/issue/81122).
 race: cc ssh sshd curl ## run the targets test and long with the race detector
 	$(RACE) -tags long -timeout 90m -skip '^TestNoDeadCode$$' ./...
-
-race-cluster: cc ## the quick tests of make race for the cluster's code; also run this after a change of its goroutines or locks
-	$(RACE) -short $(CLUSTER_PACKAGES)
 
 # CI runs the first seed of the simulation, and the first two of the differential test.
 SEEDS = $(if $(SEED),1,24)
