@@ -12,11 +12,12 @@ import (
 )
 
 // nameInItem finds, for a file in testdata/release, the name by which the manual shows an item. The
-// manual shows routes and JSON documents as a whole, so all their items count.
+// manual shows routes, JSON documents and the variables of other programs as a whole, so all their
+// items count.
 var nameInItem = map[string]*regexp.Regexp{
 	"commands.txt":    regexp.MustCompile(` (\S+)$`),
 	"flags.txt":       regexp.MustCompile(` (--[^=]+)=`),
-	"environment.txt": regexp.MustCompile(` (?:MODMIRROR_)?(\w+)$`),
+	"environment.txt": regexp.MustCompile(` MODMIRROR_(\w+)$`),
 	"keys.txt":        regexp.MustCompile(`.*[{ ]([\w-]+): `),
 	"metrics.txt":     regexp.MustCompile(`^(\w+?)(?:_bucket|_count|_sum)?(?: |$)`),
 }
