@@ -46,6 +46,9 @@ func TestPeersAndEdgeLearnOfAnOutage(t *testing.T) {
 	}
 	s.NewProject()
 
+	// An outage shows in a list only if it hides a version, so v1.2.0 must get no stored go.mod.
+	s.Upstream.Status("/example.com/lib1/@v/v1.2.0.mod", 404, "")
+
 	waitForList := func(want string) {
 		t.Helper()
 		for _, n := range append([]*harness.Node{s.Edge}, s.Nodes...) {

@@ -161,12 +161,6 @@ func (w *pushWorld) compareVersions(dir string) {
 
 	args := []string{"list", "-m", "-json", "-versions", modulePath + "@latest"}
 	want := w.runGo("direct", args...)
-	for mv := range w.stored {
-		if mv.Path == modulePath && !slices.Contains(want.Versions, mv.Version) {
-			want.Versions = append(want.Versions, mv.Version)
-		}
-	}
-	slices.Sort(want.Versions)
 
 	for _, n := range w.Nodes {
 		var list string
