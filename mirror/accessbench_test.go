@@ -1,4 +1,4 @@
-package mirror
+package mirror_test
 
 import (
 	"context"
@@ -13,6 +13,7 @@ import (
 	"modmirror/mirror/auth/private"
 	"modmirror/mirror/fetch/fetchtest"
 	"modmirror/mirror/mirrortest"
+	"modmirror/mirror/mirrortest/rig"
 	"modmirror/mirror/store"
 )
 
@@ -30,7 +31,7 @@ func BenchmarkLogin(b *testing.B) {
 		b.Run(fmt.Sprint(tokens), func(b *testing.B) {
 			up := mirrortest.New()
 			defer up.Close()
-			m := up.Add(hello)
+			m := up.Add(rig.Hello)
 			zip, mod := up.Sums(m)
 			sums := &fetchtest.Checksums{}
 			sums.Set(m, zip, mod)
@@ -47,20 +48,20 @@ func BenchmarkLogin(b *testing.B) {
 			if err != nil {
 				b.Fatal(err)
 			}
-			mir, err := assemble(setup{Config: fetchtest.Config{Index: fetchtest.NewMemIndex(), Upstream: &fetchtest.Proxies{URLs: []string{up.URL()}}, Checksums: sums, Store: s, Private: list,
+			mir, err := rig.Assemble(rig.Setup{Config: fetchtest.Config{Index: fetchtest.NewMemIndex(), Upstream: &fetchtest.Proxies{URLs: []string{up.URL()}}, Checksums: sums, Store: s, Private: list,
 				Access: auth.New(auth.Config{Verifiers: []auth.Verifier{anyToken{}}})}})
 			if err != nil {
 				b.Fatal(err)
 			}
 			srv := httptest.NewServer(mir)
 			defer srv.Close()
-			r := httptest.NewRequest("GET", helloPath+"v1.0.0.mod", nil)
+			r := httptest.NewRequest("GET", rig.HelloPath+"v1.0.0.mod", nil)
 			for i := range tokens { // all are in memory
 				r.SetBasicAuth("u", fmt.Sprint(strings.Repeat("x", 40), i))
 				mir.ServeHTTP(&discard{make(http.Header, 8)}, r)
 			}
 			for i := 0; b.Loop(); i++ {
-				req, err := http.NewRequestWithContext(b.Context(), "GET", srv.URL+helloPath+"v1.0.0.mod", nil)
+				req, err := http.NewRequestWithContext(b.Context(), "GET", srv.URL+rig.HelloPath+"v1.0.0.mod", nil)
 				if err != nil {
 					b.Fatal(err)
 				}

@@ -1,4 +1,4 @@
-package mirror
+package mirror_test
 
 import (
 	"bytes"
@@ -10,8 +10,10 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"modmirror/mirror"
 	"modmirror/mirror/fetch/fetchtest"
 	"modmirror/mirror/mirrortest"
+	"modmirror/mirror/mirrortest/rig"
 	"modmirror/mirror/store"
 )
 
@@ -25,7 +27,7 @@ func (d *discard) Write(p []byte) (int, error) { return len(p), nil }
 func benchmarkServe(b *testing.B, path string, more ...string) {
 	up := mirrortest.New()
 	b.Cleanup(up.Close)
-	m := up.Add(hello + strings.Join(more, ""))
+	m := up.Add(rig.Hello + strings.Join(more, ""))
 	zip, mod := up.Sums(m)
 	sums := &fetchtest.Checksums{}
 	sums.Set(m, zip, mod)
@@ -33,7 +35,7 @@ func benchmarkServe(b *testing.B, path string, more ...string) {
 	if err != nil {
 		b.Fatal(err)
 	}
-	mir, err := assemble(setup{Config: fetchtest.Config{Index: fetchtest.NewMemIndex(), Upstream: &fetchtest.Proxies{URLs: []string{up.URL()}}, Checksums: sums, Store: store}})
+	mir, err := rig.Assemble(rig.Setup{Config: fetchtest.Config{Index: fetchtest.NewMemIndex(), Upstream: &fetchtest.Proxies{URLs: []string{up.URL()}}, Checksums: sums, Store: store}})
 	if err != nil {
 		b.Fatal(err)
 	}
@@ -48,24 +50,16 @@ func benchmarkServe(b *testing.B, path string, more ...string) {
 	}
 }
 
-func BenchmarkServeMod(b *testing.B)  { benchmarkServe(b, helloPath+"v1.0.0.mod") }
-func BenchmarkServeInfo(b *testing.B) { benchmarkServe(b, helloPath+"v1.0.0.info") }
-func BenchmarkServeList(b *testing.B) { benchmarkServe(b, helloPath+"list") }
-func BenchmarkServeZip(b *testing.B)  { benchmarkServe(b, helloPath+"v1.0.0.zip") }
+func BenchmarkServeMod(b *testing.B)  { benchmarkServe(b, rig.HelloPath+"v1.0.0.mod") }
+func BenchmarkServeInfo(b *testing.B) { benchmarkServe(b, rig.HelloPath+"v1.0.0.info") }
+func BenchmarkServeList(b *testing.B) { benchmarkServe(b, rig.HelloPath+"list") }
+func BenchmarkServeZip(b *testing.B)  { benchmarkServe(b, rig.HelloPath+"v1.0.0.zip") }
 
 // BenchmarkServeZipFile is for a zip that is not kept in memory.
-func BenchmarkServeZipFile(b *testing.B) { benchmarkServe(b, helloPath+"v1.0.0.zip", noise()) }
-
-// BenchmarkCount measures all that the dashboard adds to a hit.
-func BenchmarkCount(b *testing.B) {
-	traffic, w := new(Traffic), &response{class: classMod, sent: 100}
-	for b.Loop() {
-		traffic.count(w.class, w, nil, LatencyStep)
-	}
-}
+func BenchmarkServeZipFile(b *testing.B) { benchmarkServe(b, rig.HelloPath+"v1.0.0.zip", noise()) }
 
 // noise returns a file that does not compress well.
-func noise() string { return fetchtest.Noise(2 * maxHot) }
+func noise() string { return fetchtest.Noise(2 * mirror.MaxHot) }
 
 // readerFrom is a connection that can send files by itself.
 type readerFrom struct {
@@ -82,11 +76,11 @@ func (r *readerFrom) ReadFrom(src io.Reader) (int64, error) {
 // memory.
 func TestSendfile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t)
-		g.add("example.com/large@v1.0.0\n" + noise())
+		g := rig.New(t)
+		g.Add("example.com/large@v1.0.0\n" + noise())
 		const large = "/example.com/large/@v/v1.0.0.zip"
-		want := g.get(large).body
-		if len(want) <= maxHot {
+		want := g.Request(large).Body
+		if len(want) <= mirror.MaxHot {
 			t.Fatalf("the zip has %d bytes", len(want))
 		}
 		w := &readerFrom{discard: discard{make(http.Header)}}
@@ -103,17 +97,17 @@ func TestSendfile(t *testing.T) {
 		if !bytes.Equal(plain.Body.Bytes(), []byte(want)) {
 			t.Error("a connection that cannot got other bytes")
 		}
-		small := g.want(helloPath+"v1.0.0.zip", 200, "")
+		small := g.Want(rig.HelloPath+"v1.0.0.zip", 200, "")
 		synctest.Wait() // a prefetch may still read the zip
-		man, err := g.index.Manifest(t.Context(), helloV)
+		man, err := g.Index.Manifest(t.Context(), rig.HelloV)
 		if err == nil {
-			err = g.store.Remove(man.Zip.Digest)
+			err = g.Store.Remove(man.Zip.Digest)
 		}
 		if err != nil {
 			t.Fatal(err)
 		}
-		if again := g.want(helloPath+"v1.0.0.zip", 200, ""); again.body != small.body || again.header.Get("Etag") != small.header.Get("Etag") {
-			t.Errorf("a small zip from memory: %+v, before %+v", again.header, small.header)
+		if again := g.Want(rig.HelloPath+"v1.0.0.zip", 200, ""); again.Body != small.Body || again.Header.Get("Etag") != small.Header.Get("Etag") {
+			t.Errorf("a small zip from memory: %+v, before %+v", again.Header, small.Header)
 		}
 	})
 }

@@ -1,12 +1,11 @@
 //go:build long
 
-package mirror
+package mirror_test
 
 import (
 	"fmt"
 	"os"
 	"os/exec"
-	"strings"
 	"testing"
 
 	"golang.org/x/mod/module"
@@ -14,6 +13,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/flight"
 	"modmirror/mirror/fetch/fetchtest"
+	"modmirror/mirror/mirrortest/rig"
 )
 
 // Each cache takes about as much memory as it reports, when it is full of small entries.
@@ -37,22 +37,18 @@ func TestCachesTakeWhatTheySay(t *testing.T) {
 	index.Edit(func(s *fetchtest.IndexState) {
 		s.Publishing = func(artifact.Listing) error { return artifact.ErrNoQuorum } // so only the caches grow
 	})
-	b := newBench(t, &lister{list: "v1.0.0\nv1.1.0\nv1.10.0-rc.1\n", latest: info}, index, func(c *setup) { c.HotBytes, c.ListBytes = limit, limit })
-	sizes := b.resolver.CacheSizes()
-	sizes["hot"], sizes["asked"] = b.hot.Bytes, b.Mirror.config.Prefetcher.CacheSizes()["asked"]
+	b := rig.NewBench(t, &rig.Lister{List: "v1.0.0\nv1.1.0\nv1.10.0-rc.1\n", LatestInfo: info}, index, func(c *rig.Setup) { c.HotBytes, c.ListBytes = limit, limit })
+	sizes := b.Parts.Resolver.CacheSizes()
+	sizes["hot"], sizes["asked"] = b.HotBytes, b.Parts.Prefetcher.CacheSizes()["asked"]
 	for name, fill := range map[string]func(module.Version){
-		"hot": func(mv module.Version) {
-			a := newAnswer([]byte(info), typeJSON, immutable)
-			a.etag = []string{`"sha256:` + strings.Repeat("0", 64) + `"`}
-			b.hot.put("/"+mv.Path+"/@v/v1.0.0.info", a, classInfo, mv, 0)
-		},
-		"list":   func(mv module.Version) { _, _, _ = b.resolver.List(t.Context(), mv.Path, false) },
-		"latest": func(mv module.Version) { _, _, _ = b.resolver.Latest(t.Context(), mv.Path, false) },
+		"hot":    func(mv module.Version) { b.PutHotInfo(mv, info) },
+		"list":   func(mv module.Version) { _, _, _ = b.Parts.Resolver.List(t.Context(), mv.Path, false) },
+		"latest": func(mv module.Version) { _, _, _ = b.Parts.Resolver.Latest(t.Context(), mv.Path, false) },
 		"absent": func(mv module.Version) {
 			err := artifact.NotExist("%s: the source: http://127.0.0.1:1/%s: 404 Not Found: not found", mv, mv)
-			_ = b.resolver.NoteAbsent(flight.Key(artifact.Mod, mv), mv.Path, err)
+			_ = b.Parts.Resolver.NoteAbsent(flight.Key(artifact.Mod, mv), mv.Path, err)
 		},
-		"asked": func(mv module.Version) { b.Mirror.config.Prefetcher.Asked(t.Context(), modFile(mv), true) },
+		"asked": func(mv module.Version) { b.Parts.Prefetcher.Asked(t.Context(), modFile(mv), true) },
 	} {
 		before := heap()
 		n := 0

@@ -1,4 +1,4 @@
-package mirror
+package mirror_test
 
 import (
 	"context"
@@ -16,6 +16,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/fairshare"
 	"modmirror/mirror/fetch/fetchtest"
+	"modmirror/mirror/mirrortest/rig"
 	"modmirror/mirror/upstream"
 )
 
@@ -23,8 +24,8 @@ import (
 func TestCloseAnswersFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		stubborn, asked := make(chan struct{}), make(chan struct{})
-		g := newRig(t, func(c *setup) {
-			c.Upstream = source{fetch: func(context.Context, module.Version, artifact.Kind, func(io.Reader, int64, string) error) error {
+		g := rig.New(t, func(c *rig.Setup) {
+			c.Upstream = rig.Source{OnFetch: func(context.Context, module.Version, artifact.Kind, func(io.Reader, int64, string) error) error {
 				close(asked)
 				<-stubborn
 				return artifact.ErrUnavailable
@@ -33,7 +34,7 @@ func TestCloseAnswersFirst(t *testing.T) {
 		answered := make(chan struct{})
 		go func() {
 			defer close(answered)
-			g.want(helloPath+"v1.0.0.zip", 503, "shutting down")
+			g.Want(rig.HelloPath+"v1.0.0.zip", 503, "shutting down")
 		}()
 		<-asked
 		ctx, cancel := context.WithCancel(t.Context())
@@ -52,24 +53,24 @@ func TestCloseAnswersFirst(t *testing.T) {
 // them.
 func TestQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t, func(c *setup) { c.MaxFetches, c.MaxQueue = 1, 2 })
-		a := g.add("example.com/a@v1.0.0\n-- go.mod --\nmodule example.com/a\n")
-		g.add("example.com/b@v1.0.0\n-- go.mod --\nmodule example.com/b\n")
-		g.want(helloPath+"v1.0.0.mod", 200, "")
-		g.up.Stall(a, artifact.Mod, 1)
+		g := rig.New(t, func(c *rig.Setup) { c.MaxFetches, c.MaxQueue = 1, 2 })
+		a := g.Add("example.com/a@v1.0.0\n-- go.mod --\nmodule example.com/a\n")
+		g.Add("example.com/b@v1.0.0\n-- go.mod --\nmodule example.com/b\n")
+		g.Want(rig.HelloPath+"v1.0.0.mod", 200, "")
+		g.Up.Stall(a, artifact.Mod, 1)
 		var wg sync.WaitGroup
-		wg.Go(func() { g.want("/example.com/a/@v/v1.0.0.mod", 200, "") })
-		g.wantAsked("/example.com/a/@v/v1.0.0.mod", 1)
-		wg.Go(func() { g.want("/example.com/b/@v/v1.0.0.mod", 200, "") })
+		wg.Go(func() { g.Want("/example.com/a/@v/v1.0.0.mod", 200, "") })
+		g.WantAsked("/example.com/a/@v/v1.0.0.mod", 1)
+		wg.Go(func() { g.Want("/example.com/b/@v/v1.0.0.mod", 200, "") })
 		synctest.Wait()
-		if held := g.parts.Flights.Queue.Held(); held != 2 {
+		if held := g.Parts.Flights.Queue.Held(); held != 2 {
 			t.Fatalf("%d fetches are running or queued, want 2", held)
 		}
-		g.want("/example.com/a/@v/v1.0.0.info", 503, "running or queued")
-		g.want(helloPath+"v1.0.0.mod", 200, "")
-		g.start(func(c *setup) { c.MaxQueue = 2 })
-		g.want(helloPath+"v1.0.0.mod", 200, "")
-		g.up.Heal()
+		g.Want("/example.com/a/@v/v1.0.0.info", 503, "running or queued")
+		g.Want(rig.HelloPath+"v1.0.0.mod", 200, "")
+		g.Start(func(c *rig.Setup) { c.MaxQueue = 2 })
+		g.Want(rig.HelloPath+"v1.0.0.mod", 200, "")
+		g.Up.Heal()
 		wg.Wait()
 	})
 }
@@ -78,20 +79,20 @@ func TestQueue(t *testing.T) {
 // throughout.
 func TestClose(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t)
-		g.want(helloPath+"v1.0.0.mod", 200, "")
-		g.up.Stall(helloV, artifact.Zip, 1)
+		g := rig.New(t)
+		g.Want(rig.HelloPath+"v1.0.0.mod", 200, "")
+		g.Up.Stall(rig.HelloV, artifact.Zip, 1)
 		var wg sync.WaitGroup
 		for range 3 { // the first client and two that joined; all get an error response
 			wg.Go(func() {
-				if a := g.want(helloPath+"v1.0.0.zip", 503, "shutting down"); a.header.Get("Retry-After") == "" {
+				if a := g.Want(rig.HelloPath+"v1.0.0.zip", 503, "shutting down"); a.Header.Get("Retry-After") == "" {
 					t.Error("no Retry-After")
 				}
 			})
 		}
-		g.wantAsked(helloPath+"v1.0.0.zip", 1)
-		g.wantInFlight(3)
-		g.want("/readyz", 200, "ready")
+		g.WantAsked(rig.HelloPath+"v1.0.0.zip", 1)
+		g.WantInFlight(3)
+		g.Want("/readyz", 200, "ready")
 		ctx, cancel := context.WithCancelCause(t.Context())
 		why := errors.New("time is up")
 		cancel(why)
@@ -99,11 +100,11 @@ func TestClose(t *testing.T) {
 			t.Errorf("Close = %v", err)
 		}
 		wg.Wait()
-		g.want("/readyz", 503, "draining")
-		g.want("/healthz", 200, "ok")
-		g.want(helloPath+"v1.0.0.mod", 200, "")
-		g.want(helloPath+"v1.1.0.info", 503, "shutting down")
-		g.nothingPending()
+		g.Want("/readyz", 503, "draining")
+		g.Want("/healthz", 200, "ok")
+		g.Want(rig.HelloPath+"v1.0.0.mod", 200, "")
+		g.Want(rig.HelloPath+"v1.1.0.info", 503, "shutting down")
+		nothingPending(g)
 	})
 }
 
@@ -111,7 +112,7 @@ func TestClose(t *testing.T) {
 func TestGreedyClient(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, k := range []artifact.Kind{artifact.Mod, artifact.Zip} {
-			g := newRig(t, func(c *setup) {
+			g := rig.New(t, func(c *rig.Setup) {
 				c.MaxFetches, c.MaxZipFetches = 4, 4
 				proxies := c.Upstream.(*fetchtest.Proxies)
 				up, err := upstream.Parse(proxies.URLs[0], upstream.Config{MaxPerHost: 8, Transport: proxies.Transport})
@@ -130,50 +131,32 @@ func TestGreedyClient(t *testing.T) {
 			}
 			var greedy sync.WaitGroup
 			for i := range 6 {
-				mv := g.add(fmt.Sprintf("example.com/slow%d@v1.0.0\n", i))
-				g.up.Stall(mv, k, 1)
+				mv := g.Add(fmt.Sprintf("example.com/slow%d@v1.0.0\n", i))
+				g.Up.Stall(mv, k, 1)
 				greedy.Go(func() { ask("greedy", fmt.Sprintf("/%s/@v/v1.0.0.%s", mv.Path, k)) })
 			}
 			synctest.Wait()
-			flights := g.parts.Flights
+			flights := g.Parts.Flights
 			if all, running := flights.Queue.Held(), flights.Small.Held()+flights.Zips.Held(); all != 6 || running != 4 {
 				t.Fatalf("%s: %d of %d fetches are running, want 4 of 6", k, running, all)
 			}
 
 			begin := time.Now()
-			if got := ask("other", helloPath+"v1.0.0."+k.String()); got != string(g.up.Artifact(helloV, k)) {
+			if got := ask("other", rig.HelloPath+"v1.0.0."+k.String()); got != string(g.Up.Artifact(rig.HelloV, k)) {
 				t.Errorf("%s: another client gets %q", k, got)
 			}
 			if took := time.Since(begin); took != 0 {
 				t.Errorf("%s: another client waited for %v, want no wait", k, took)
 			}
-			g.up.Release()
+			g.Up.Release()
 			greedy.Wait()
 		}
 	})
 }
 
-// fill takes n slots, and returns a function that frees them.
-func fill(t *testing.T, p *fairshare.Pool, n int) (undo func()) {
-	t.Helper()
-	var all []func()
-	for range n {
-		leave, ok := p.Try(t.Context())
-		if !ok {
-			t.Fatalf("only %d places are free", len(all))
-		}
-		all = append(all, leave)
-	}
-	return func() {
-		for _, leave := range all {
-			leave()
-		}
-	}
-}
-
-func (g *rig) nothingPending() {
-	g.t.Helper()
-	if n := g.parts.Flights.Queue.Held() + g.parts.Flights.Small.Held() + g.parts.Flights.Zips.Held() + g.parts.Flights.Checks.Held(); n != 0 {
-		g.t.Errorf("%d places are still taken", n)
+func nothingPending(g *rig.Rig) {
+	g.T.Helper()
+	if n := g.Parts.Flights.Queue.Held() + g.Parts.Flights.Small.Held() + g.Parts.Flights.Zips.Held() + g.Parts.Flights.Checks.Held(); n != 0 {
+		g.T.Errorf("%d places are still taken", n)
 	}
 }

@@ -1,4 +1,4 @@
-package mirror
+package mirror_test
 
 import (
 	"context"
@@ -16,6 +16,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth/private"
 	"modmirror/mirror/fetch/fetchtest"
+	"modmirror/mirror/mirrortest/rig"
 	"modmirror/mirror/store"
 )
 
@@ -57,7 +58,7 @@ func FuzzServeHTTP(f *testing.F) {
 	defer store.Close()
 	index := fetchtest.NewMemIndex()
 	prove := func(context.Context, module.Version) (any, error) { return nil, fs.ErrNotExist }
-	m := newSite(f, setup{Prove: prove, Config: fetchtest.Config{Index: index, Store: store, Upstream: up, Checksums: &fetchtest.Checksums{},
+	m := rig.NewSite(f, rig.Setup{Prove: prove, Config: fetchtest.Config{Index: index, Store: store, Upstream: up, Checksums: &fetchtest.Checksums{},
 		Private: private.Refused("example.com/Secret")}})
 	known := []int{200, 400, 403, 404, 405}
 	f.Fuzz(func(t *testing.T, method, raw string) {
@@ -74,7 +75,7 @@ func FuzzServeHTTP(f *testing.F) {
 			t.Errorf("%q %q = %d %q", method, raw, resp.StatusCode, w.Body)
 		}
 		if resp.StatusCode >= 400 {
-			checkErrorBody(t, raw, resp, w.Body.String(), method)
+			rig.CheckErrorBody(t, raw, resp, w.Body.String(), method)
 		}
 		if strings.Contains(strings.ToLower(w.Body.String()), "example.com/secret") && !strings.Contains(w.Body.String(), "private") {
 			t.Errorf("%q tells of a private module: %q", raw, w.Body)

@@ -1,4 +1,4 @@
-package mirror
+package mirror_test
 
 import (
 	"context"
@@ -13,21 +13,23 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
+	"modmirror/mirror"
 	"modmirror/mirror/fetch/fetchtest"
+	"modmirror/mirror/mirrortest/rig"
 )
 
 // The pages get their own paths and no others.
 func TestPages(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		paths := []string{"/", "/search?q=x", "/events", "/modules/example.com/hello", "/assets/page.css"}
-		g := newRig(t)
+		g := rig.New(t)
 		for _, path := range paths {
-			g.want(path, 404, "")
+			g.Want(path, 404, "")
 		}
 		during, busy := int64(-1), false
-		g.start(func(c *setup) {
+		g.Start(func(c *rig.Setup) {
 			c.Pages = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-				during, busy = g.metrics.serving.Load(), g.metrics.Busy()
+				during, busy = g.Traffic.Serving(), g.Traffic.Busy()
 				if r.URL.Path == "/search" {
 					w.WriteHeader(http.StatusServiceUnavailable)
 				}
@@ -54,17 +56,17 @@ func TestPages(t *testing.T) {
 				t.Errorf("%s: the scrub gives way: %v", path, busy)
 			}
 		}
-		if n := g.metrics.serving.Load(); n != 0 {
+		if n := g.Traffic.Serving(); n != 0 {
 			t.Errorf("%d requests are being answered", n)
 		}
 		for _, path := range []string{"/searching", "/events/", "/modules", "/assets"} {
-			if a := g.get(path); a.status != 404 && a.status != 400 {
-				t.Errorf("%s: %d %q", path, a.status, a.body)
+			if a := g.Request(path); a.Status != 404 && a.Status != 400 {
+				t.Errorf("%s: %d %q", path, a.Status, a.Body)
 			}
 		}
-		g.want(helloPath+"v1.0.0.zip", 200, "")
+		g.Want(rig.HelloPath+"v1.0.0.zip", 200, "")
 		for labels, n := range map[[3]string]float64{{"page", "hit", "200"}: 3, {"page", "error", "503"}: 1, {"events", "hit", "200"}: 1} {
-			if got := g.metric("requests_total", labels[:]...); got != n {
+			if got := g.Metric("requests_total", labels[:]...); got != n {
 				t.Errorf("requests %v = %v, want %v", labels, got, n)
 			}
 		}
@@ -73,15 +75,15 @@ func TestPages(t *testing.T) {
 
 func TestOperations(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t)
-		g.want("/healthz", 200, "ok")
-		g.want("/readyz", 200, "ready")
-		g.want("/status", 404, "")
-		g.want("/metrics", 404, "")
-		g.want("/sumdb/sum.golang.org/supported", 404, "")
-		g.start(func(c *setup) {
+		g := rig.New(t)
+		g.Want("/healthz", 200, "ok")
+		g.Want("/readyz", 200, "ready")
+		g.Want("/status", 404, "")
+		g.Want("/metrics", 404, "")
+		g.Want("/sumdb/sum.golang.org/supported", 404, "")
+		g.Start(func(c *rig.Setup) {
 			c.Status = func(context.Context) any { return map[string]int{"nodes": 1} }
-			c.MetricsHandler = promhttp.HandlerFor(g.reg, promhttp.HandlerOpts{})
+			c.MetricsHandler = promhttp.HandlerFor(g.Reg, promhttp.HandlerOpts{})
 			c.Ready = func(_ context.Context, writes bool) error {
 				if writes {
 					return errors.New("frozen by a fork")
@@ -89,15 +91,15 @@ func TestOperations(t *testing.T) {
 				return nil
 			}
 		})
-		if a := g.want("/status", 200, `"nodes": 1`); a.header.Get("Content-Type") != "application/json" {
-			t.Errorf("status has %v", a.header)
+		if a := g.Want("/status", 200, `"nodes": 1`); a.Header.Get("Content-Type") != "application/json" {
+			t.Errorf("status has %v", a.Header)
 		}
-		g.want("/readyz", 200, "ready")
-		g.want("/readyz?writes", 503, "frozen by a fork")
-		g.want("/metrics", 200, "")
+		g.Want("/readyz", 200, "ready")
+		g.Want("/readyz?writes", 503, "frozen by a fork")
+		g.Want("/metrics", 200, "")
 		g.Drain()
-		g.want("/readyz", 503, "draining")
-		g.want(helloPath+"v1.0.0.zip", 200, "") // requests are still answered meanwhile
+		g.Want("/readyz", 503, "draining")
+		g.Want(rig.HelloPath+"v1.0.0.zip", 200, "") // requests are still answered meanwhile
 	})
 }
 
@@ -105,11 +107,11 @@ func TestOperations(t *testing.T) {
 func TestMetrics(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		// A failed download is a stage of the ingest only if it outlasts the checksum lookup.
-		g := newRig(t, slowUpstream(time.Second), func(c *setup) {
+		g := rig.New(t, slowUpstream(time.Second), func(c *rig.Setup) {
 			c.Pages = http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "page") })
 		})
-		for _, p := range []string{helloPath + "list", helloPath + "v1.0.0.info", helloPath + "v1.0.0.info", helloPath + "v0.9.0.mod", "/x%00", "/nope", "/", "/healthz"} {
-			g.get(p)
+		for _, p := range []string{rig.HelloPath + "list", rig.HelloPath + "v1.0.0.info", rig.HelloPath + "v1.0.0.info", rig.HelloPath + "v0.9.0.mod", "/x%00", "/nope", "/", "/healthz"} {
+			g.Request(p)
 		}
 		for _, want := range []struct {
 			n      float64
@@ -118,23 +120,23 @@ func TestMetrics(t *testing.T) {
 			{1, []string{"list", "fetched", "200"}}, {1, []string{"info", "fetched", "200"}}, {1, []string{"info", "hit", "200"}},
 			{1, []string{"mod", "miss", "404"}}, {1, []string{"bad", "miss", "404"}}, {1, []string{"bad", "refused", "400"}}, {2, []string{"page", "hit", "200"}},
 		} {
-			if got := g.metric("requests_total", want.labels...); got != want.n {
+			if got := g.Metric("requests_total", want.labels...); got != want.n {
 				t.Errorf("requests %v = %v, want %v", want.labels, got, want.n)
 			}
 		}
-		if n := g.metrics.Answered(); n != 4 { // imports do not pause for pages and probes
+		if n := g.Traffic.Answered(); n != 4 { // imports do not pause for pages and probes
 			t.Errorf("%d requests count as those of go commands, want 4", n)
 		}
 		// The missing version has waited for the first two stages too.
 		for stage, want := range map[string]float64{"record": 2, "download": 2, "check": 1, "store": 1, "publish": 1} {
-			if n := g.metric("ingest_seconds", stage); n != want {
+			if n := g.Metric("ingest_seconds", stage); n != want {
 				t.Errorf("stage %s observed %v times, want %v", stage, n, want)
 			}
 		}
-		if n := g.gauge("requests_in_flight"); n != 0 {
+		if n := g.Gauge("requests_in_flight"); n != 0 {
 			t.Errorf("in flight: %v", n)
 		}
-		families, err := g.reg.Gather()
+		families, err := g.Reg.Gather()
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -147,7 +149,7 @@ func TestMetrics(t *testing.T) {
 				}
 			}
 		}
-		if _, err := NewTraffic(g.reg); err == nil {
+		if _, err := mirror.NewTraffic(g.Reg); err == nil {
 			t.Error("two mirrors share a registry")
 		}
 	})
@@ -155,10 +157,10 @@ func TestMetrics(t *testing.T) {
 
 func TestNew(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		if _, err := New(Config{}); err == nil {
+		if _, err := mirror.New(mirror.Config{}); err == nil {
 			t.Error("New works without anything")
 		}
-		if _, err := assemble(setup{Config: fetchtest.Config{Index: fetchtest.NewMemIndex(), Store: newRig(t).store, Upstream: &lister{}}}); err == nil {
+		if _, err := rig.Assemble(rig.Setup{Config: fetchtest.Config{Index: fetchtest.NewMemIndex(), Store: rig.New(t).Store, Upstream: &rig.Lister{}}}); err == nil {
 			t.Error("New works without a checksum database")
 		}
 	})

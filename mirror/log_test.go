@@ -1,9 +1,8 @@
-package mirror
+package mirror_test
 
 import (
 	"context"
 	"io"
-	"log/slog"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -16,12 +15,10 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/stall"
 	"modmirror/mirror/fetch"
+	"modmirror/mirror/mirrortest/rig"
 )
 
-// atInfo is an option of a rig that writes its default log to l.
-func (l *lockedBuffer) atInfo(c *setup) { c.Log = slog.New(slog.NewTextHandler(l, nil)) }
-
-func (l *lockedBuffer) wantRequests(t *testing.T, want int, parts ...string) {
+func wantRequests(l *rig.LockedBuffer, t *testing.T, want int, parts ...string) {
 	t.Helper()
 	synctest.Wait()
 
@@ -38,27 +35,27 @@ func (l *lockedBuffer) wantRequests(t *testing.T, want int, parts ...string) {
 func TestRejectedTokensAreLoggedAtBoundedRate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const path = "/example.com/plans/merger/@v/list"
-		logs := new(lockedBuffer)
-		g := newDoors(t, logs.atInfo)
+		logs := new(rig.LockedBuffer)
+		g := newDoors(t, logs.AtInfo)
 
-		g.want(path, 401, "")
-		g.want("/example.com/nope/@v/list", 404, "")
-		logs.wantRequests(t, 0)
+		g.Want(path, 401, "")
+		g.Want("/example.com/nope/@v/list", 404, "")
+		wantRequests(logs, t, 0)
 
-		id := g.want(path, 401, "", as("s3cret")).header.Get("X-Request-Id")
-		logs.wantRequests(t, 1, "id="+id+" ", "status=401", "revoked")
+		id := g.Want(path, 401, "", rig.As("s3cret")).Header.Get("X-Request-Id")
+		wantRequests(logs, t, 1, "id="+id+" ", "status=401", "revoked")
 
 		r := httptest.NewRequest(http.MethodGet, "/v1/tokens", nil)
-		as("s3cret")(r)
+		rig.As("s3cret")(r)
 		g.SendError(httptest.NewRecorder(), r, artifact.ErrLogin)
-		logs.wantRequests(t, 2, "path=/v1/tokens")
+		wantRequests(logs, t, 2, "path=/v1/tokens")
 
 		for range 58 {
-			g.want(path, 401, "", as("s3cret"))
+			g.Want(path, 401, "", rig.As("s3cret"))
 		}
 		time.Sleep(time.Second)
-		g.want(path, 401, "", as("s3cret"))
-		logs.wantRequests(t, 51, "omitted=10")
+		g.Want(path, 401, "", rig.As("s3cret"))
+		wantRequests(logs, t, 51, "omitted=10")
 
 		if s := logs.String(); strings.Contains(s, "merger") || strings.Contains(s, "s3cret") {
 			t.Errorf("the log has the module or the token:\n%s", s)
@@ -105,15 +102,15 @@ func TestSlowRequestIsLoggedWithItsCause(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var up flaky
-				logs := new(lockedBuffer)
-				g := newRig(t, logs.atInfo, retrying, up.wrap, func(c *setup) {
+				logs := new(rig.LockedBuffer)
+				g := rig.New(t, logs.AtInfo, retrying, up.wrap, func(c *rig.Setup) {
 					c.NoLookAhead, c.Upstream = true, delayedUpstream{c.Upstream, tt.upstream}
 				})
 				up.failures.Store(tt.failures)
 
-				r := httptest.NewRequest(http.MethodGet, helloPath+"v1.0.0.mod", nil)
+				r := httptest.NewRequest(http.MethodGet, rig.HelloPath+"v1.0.0.mod", nil)
 				g.ServeHTTP(delayedClient{httptest.NewRecorder(), tt.client}, r)
-				logs.wantRequests(t, tt.lines, tt.want)
+				wantRequests(logs, t, tt.lines, tt.want)
 			})
 		})
 	}
@@ -131,13 +128,13 @@ func TestCutOffResponseIsLoggedWithItsCause(t *testing.T) {
 	for name, header := range map[string]http.Header{"whole": {}, "range": {"Range": {"bytes=1-"}}} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				logs := new(lockedBuffer)
-				g := newRig(t, logs.atInfo)
+				logs := new(rig.LockedBuffer)
+				g := rig.New(t, logs.AtInfo)
 
-				r := httptest.NewRequest(http.MethodGet, helloPath+"v1.0.0.zip", nil)
+				r := httptest.NewRequest(http.MethodGet, rig.HelloPath+"v1.0.0.zip", nil)
 				r.Header = header
 				g.ServeHTTP(stalledClient{httptest.NewRecorder()}, r)
-				logs.wantRequests(t, 1, "outcome=gone", "the response was cut off: no data for 1m0s")
+				wantRequests(logs, t, 1, "outcome=gone", "the response was cut off: no data for 1m0s")
 			})
 		})
 	}

@@ -1,10 +1,9 @@
-package mirror
+package mirror_test
 
 import (
 	"bytes"
 	"context"
 	"io"
-	"net/http/httptest"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -15,6 +14,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/fetch/fetchtest"
+	"modmirror/mirror/mirrortest/rig"
 )
 
 // slowMods is an upstream that sends each go.mod when the test releases it.
@@ -68,28 +68,17 @@ func (s *slowMods) check(t *testing.T, name string, asked, gone int) {
 
 // newAheadBench is a mirror in front of an upstream where old, which is sent at once, requires
 // others.
-func newAheadBench(t *testing.T) (*bench, *slowMods, *rig) {
+func newAheadBench(t *testing.T) (*rig.Bench, *slowMods, *rig.Rig) {
 	up := newSlowMods(map[string]string{"old": "require example.com/a v1.0.0\nrequire example.com/b v1.0.0\n", "a": "", "b": "", "other": ""})
 	reg := prometheus.NewRegistry()
-	b := newBench(t, nil, fetchtest.NewMemIndex(), func(c *setup) {
-		c.Upstream, c.Checksums, c.Metrics = source{fetch: up.fetch}, up.sums, reg
+	b := rig.NewBench(t, nil, fetchtest.NewMemIndex(), func(c *rig.Setup) {
+		c.Upstream, c.Checksums, c.Metrics = rig.Source{OnFetch: up.fetch}, up.sums, reg
 	})
 	close(up.send["example.com/old"])
-	b.want(modPath("old"), 200, string(up.mods["example.com/old"]))
+	b.Want(rig.ModPath("old"), 200, string(up.mods["example.com/old"]))
 	up.check(t, "a", 1, 0)
 	up.check(t, "b", 1, 0)
-	return b, up, &rig{t: t, reg: reg}
-}
-
-// ask requests the go.mod of name in the background. The returned function waits for the status.
-func (b *bench) ask(name string) (status func() int) {
-	w, done := httptest.NewRecorder(), make(chan struct{})
-	go func() {
-		defer close(done)
-		b.ServeHTTP(w, httptest.NewRequest("GET", modPath(name), nil))
-	}()
-	synctest.Wait()
-	return func() int { <-done; return w.Code }
+	return b, up, &rig.Rig{T: t, Reg: reg}
 }
 
 // A running prefetch is finished, even if clients stop asking.
@@ -99,14 +88,14 @@ func TestLookAheadGoesOn(t *testing.T) {
 		time.Sleep(100 * time.Second)
 		up.check(t, "a", 1, 0)
 		close(up.send["example.com/a"])
-		joined := b.ask("b")
+		joined := b.Ask("b")
 		up.check(t, "b", 1, 0)
 		close(up.send["example.com/b"])
-		if a, b := b.ask("a")(), joined(); a != 200 || b != 200 {
+		if a, b := b.Ask("a")(), joined(); a != 200 || b != 200 {
 			t.Errorf("clients are answered %d and %d", a, b)
 		}
 		up.check(t, "a", 1, 0)
-		if n := metrics.metric("look_ahead_total", "useful"); n != 2 {
+		if n := metrics.Metric("look_ahead_total", "useful"); n != 2 {
 			t.Errorf("useful: %v, want 2", n)
 		}
 	})
@@ -116,7 +105,7 @@ func TestLookAheadGoesOn(t *testing.T) {
 func TestCloseGivesUpLookAhead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b, up, _ := newAheadBench(t)
-		joined := b.ask("b")
+		joined := b.Ask("b")
 		closed := make(chan error)
 		go func() { closed <- b.Close(context.Background()) }()
 		up.check(t, "a", 1, 1)

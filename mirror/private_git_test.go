@@ -1,4 +1,4 @@
-package mirror
+package mirror_test
 
 import (
 	"context"
@@ -22,6 +22,7 @@ import (
 	"modmirror/mirror/base/retry"
 	"modmirror/mirror/fetch"
 	"modmirror/mirror/fetch/fetchtest"
+	"modmirror/mirror/mirrortest/rig"
 	"modmirror/mirror/upstream"
 	"modmirror/mirror/upstream/git"
 	"modmirror/mirror/upstream/git/gittest"
@@ -40,21 +41,21 @@ func TestPrivateFromTwoGitMirrors(t *testing.T) {
 		commits := map[string]string{}
 		for _, text := range texts {
 			h := gittest.New(t)
-			h.Create("team/secret", gittest.Commit{Files: map[string]string{"go.mod": "module " + secretV.Path + " // " + text, text + ".go": ""}, Tags: []string{"v1.0.0"}})
+			h.Create("team/secret", gittest.Commit{Files: map[string]string{"go.mod": "module " + rig.SecretV.Path + " // " + text, text + ".go": ""}, Tags: []string{"v1.0.0"}})
 			commits[text] = h.Git("team/secret", nil, "rev-parse", "main")
 			sources = append(sources, openGit(t, h))
 		}
-		c := newPrivateCluster(t, func(cf *setup) {
+		c := rig.NewPrivateCluster(t, func(cf *rig.Setup) {
 			if len(sources) > 0 {
 				cf.Upstream, sources = sources[0], sources[1:]
 			}
 		})
-		c.owner = func(_ module.Version, asker int) int { return asker }
+		c.Owner = func(_ module.Version, asker int) int { return asker }
 
 		var once [3]sync.Once
 		meet := make(chan bool)
-		c.set(func() {
-			c.before = func(from int, _ artifact.Publication) {
+		c.Set(func() {
+			c.Before = func(from int, _ artifact.Publication) {
 				once[from].Do(func() {
 					select {
 					case meet <- true:
@@ -67,19 +68,19 @@ func TestPrivateFromTwoGitMirrors(t *testing.T) {
 		var both sync.WaitGroup
 		var zips [2]string
 		for i := range zips {
-			both.Go(func() { zips[i] = c.nodes[i].want(secretPath+"v1.0.0.zip", 200, "PK").body })
+			both.Go(func() { zips[i] = c.Nodes[i].Want(rig.SecretPath+"v1.0.0.zip", 200, "PK").Body })
 		}
 		both.Wait()
 		if zips[0] != zips[1] {
 			t.Errorf("%s: the nodes serve different zips", texts)
 		}
-		_, winner, _ := strings.Cut(c.nodes[0].want(secretPath+"v1.0.0.mod", 200, "// ").body, "// ")
+		_, winner, _ := strings.Cut(c.Nodes[0].Want(rig.SecretPath+"v1.0.0.mod", 200, "// ").Body, "// ")
 		alarms := 0.0
-		for _, n := range c.nodes {
-			n.want(secretPath+"v1.0.0.info", 200, commits[winner])
-			n.want(secretPath+"v1.0.0.mod", 200, winner)
-			n.want(secretPath+"v1.0.0.zip", 200, winner+".go")
-			alarms += n.metricNow("verification_failures_total")
+		for _, n := range c.Nodes {
+			n.Want(rig.SecretPath+"v1.0.0.info", 200, commits[winner])
+			n.Want(rig.SecretPath+"v1.0.0.mod", 200, winner)
+			n.Want(rig.SecretPath+"v1.0.0.zip", 200, winner+".go")
+			alarms += n.MetricNow("verification_failures_total")
 		}
 		if int(alarms) != wantAlarms {
 			t.Errorf("%s: %v alarms, want %d", texts, alarms, wantAlarms)
@@ -105,12 +106,12 @@ func openGit(t *testing.T, h *gittest.Host) fetch.Upstream {
 
 // newGitCluster starts three mirrors with the modules corp.example/team/* from h. Node 0 has the
 // clones.
-func newGitCluster(t *testing.T, h *gittest.Host) *cluster {
+func newGitCluster(t *testing.T, h *gittest.Host) *rig.Cluster {
 	entries, err := private.New(private.Entry{Match: "corp.example/team", Served: true, Anyone: true, Kind: private.FromGit})
 	if err != nil {
 		t.Fatal(err)
 	}
-	return newCluster(t, 3, func(cf *setup) { cf.Upstream, cf.Private, cf.StaleWait = openGit(t, h), entries, time.Minute })
+	return rig.NewCluster(t, 3, func(cf *rig.Setup) { cf.Upstream, cf.Private, cf.StaleWait = openGit(t, h), entries, time.Minute })
 }
 
 func TestBranchWaitsForADamagedDirectory(t *testing.T) {
@@ -128,13 +129,13 @@ func TestBranchWaitsForADamagedDirectory(t *testing.T) {
 	}
 
 	synctest.Test(t, func(t *testing.T) {
-		b := newBench(t, nil, fetchtest.NewMemIndex(), func(c *setup) {
-			c.Upstream, c.Private, c.Access = openGit(t, h), entries, doors{}
+		b := rig.NewBench(t, nil, fetchtest.NewMemIndex(), func(c *rig.Setup) {
+			c.Upstream, c.Private, c.Access = openGit(t, h), entries, rig.Doors{}
 			c.Retry = retry.Loop{Window: retry.DefaultWindow}
 		})
 		wantOK := func(file string) {
 			got := httptest.NewRecorder()
-			b.ServeHTTP(got, httptest.NewRequest("GET", secretPath+file, nil))
+			b.ServeHTTP(got, httptest.NewRequest("GET", rig.SecretPath+file, nil))
 			if got.Code != 200 || got.Header().Get(artifact.StaleHeader) != "" {
 				t.Fatalf("GET %s = %d %q, want a fresh response", file, got.Code, got.Body)
 			}
@@ -157,7 +158,7 @@ func TestBranchWaitsForADamagedDirectory(t *testing.T) {
 		rename("HEAD", "lost")
 		for _, want := range []time.Duration{retry.DefaultWindow, 0} {
 			start := time.Now()
-			b.want(secretPath+"main.info", 503, "pin v1.0.0")
+			b.Want(rig.SecretPath+"main.info", 503, "pin v1.0.0")
 			if got := time.Since(start).Round(time.Second); got != want {
 				t.Errorf("the branch failed after %v, want %v", got, want)
 			}
@@ -172,14 +173,14 @@ func TestVersionWithoutZip(t *testing.T) {
 	h := gittest.New(t)
 	h.Create("team/secret", gittest.Commit{Files: map[string]string{"08:15.log": ""}, Tags: []string{"v1.0.0", "v1.1.0", "v1.2.0"}})
 	c := newGitCluster(t, h)
-	c.nodes[0].want(secretPath+"v1.0.0.info", 200, "v1.0.0")
-	c.nodes[1].want(secretPath+"v1.1.0.mod", 200, "module ")
-	c.nodes[2].want(secretPath+"v1.2.0.zip", 404, "08:15.log")
-	for _, n := range c.nodes {
+	c.Nodes[0].Want(rig.SecretPath+"v1.0.0.info", 200, "v1.0.0")
+	c.Nodes[1].Want(rig.SecretPath+"v1.1.0.mod", 200, "module ")
+	c.Nodes[2].Want(rig.SecretPath+"v1.2.0.zip", 404, "08:15.log")
+	for _, n := range c.Nodes {
 		for _, v := range []string{"v1.0.0", "v1.1.0", "v1.2.0"} {
-			n.want(secretPath+v+".zip", 404, "use another version")
-			n.want(secretPath+v+".mod", 200, "module ")
-			n.want(secretPath+v+".info", 200, v)
+			n.Want(rig.SecretPath+v+".zip", 404, "use another version")
+			n.Want(rig.SecretPath+v+".mod", 200, "module ")
+			n.Want(rig.SecretPath+v+".info", 200, v)
 		}
 	}
 }
@@ -194,19 +195,19 @@ func TestPushEvent(t *testing.T) {
 	h := gittest.New(t)
 	h.Create("team/secret", gittest.Commit{Tags: []string{"v1.0.0"}}, gittest.Commit{})
 	c := newGitCluster(t, h)
-	c.nodes[0].want(secretPath+"v1.0.0.zip", 200, "PK")
-	for _, n := range c.nodes {
-		n.want(secretPath+"list", 200, "v1.0.0")
-		n.want(secretPath+"v1.1.0.info", 404, "unknown revision")
-		n.want(secretPath+"main.info", 200, "v1.0.1-0.")
-		n.want("/"+secretV.Path+"/@latest", 200, "v1.0.1-0.") // the newest commit
+	c.Nodes[0].Want(rig.SecretPath+"v1.0.0.zip", 200, "PK")
+	for _, n := range c.Nodes {
+		n.Want(rig.SecretPath+"list", 200, "v1.0.0")
+		n.Want(rig.SecretPath+"v1.1.0.info", 404, "unknown revision")
+		n.Want(rig.SecretPath+"main.info", 200, "v1.0.1-0.")
+		n.Want("/"+rig.SecretV.Path+"/@latest", 200, "v1.0.1-0.") // the newest commit
 	}
 	h.Git("team/secret", nil, "tag", "v1.1.0", "main")
-	fetch.NewImporter(c.nodes[1].fetcher, c.nodes[1].metrics.Answered).Pushed(t.Context(), secretV.Path)
-	for _, n := range slices.Backward(c.nodes) {
-		n.want(secretPath+"list", 200, "v1.1.0")
-		n.want(secretPath+"main.info", 200, `"v1.1.0"`)
-		n.want(secretPath+"v1.1.0.info", 200, `"v1.1.0"`)
+	fetch.NewImporter(c.Nodes[1].Parts.Fetcher, c.Nodes[1].Traffic.Answered).Pushed(t.Context(), rig.SecretV.Path)
+	for _, n := range slices.Backward(c.Nodes) {
+		n.Want(rig.SecretPath+"list", 200, "v1.1.0")
+		n.Want(rig.SecretPath+"main.info", 200, `"v1.1.0"`)
+		n.Want(rig.SecretPath+"v1.1.0.info", 200, `"v1.1.0"`)
 	}
 }
 
@@ -228,18 +229,18 @@ func (s *lateSource) Fetch(ctx context.Context, mv module.Version, k artifact.Ki
 func TestPushedTagIsFoundDespiteAnEarlierFetch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		source := &lateSource{}
-		g := newRig(t, func(c *setup) {
+		g := rig.New(t, func(c *rig.Setup) {
 			c.Private, _ = private.New(private.Entry{Match: "corp.example/team", Served: true, Anyone: true, Kind: private.FromGit})
 			source.Upstream, c.Upstream = c.Upstream, source
 		})
-		g.up.Add(secretV.Path + "@v1.6.0\n-- a.go --\n")
+		g.Up.Add(rig.SecretV.Path + "@v1.6.0\n-- a.go --\n")
 
 		source.missingUntil.Store(new(time.Now().Add(time.Second)))
 		var early sync.WaitGroup
-		early.Go(func() { g.want(secretPath+"v1.6.0.zip", 404, "unknown revision") })
+		early.Go(func() { g.Want(rig.SecretPath+"v1.6.0.zip", 404, "unknown revision") })
 		synctest.Wait()
 
-		g.want(secretPath+"v1.6.0.zip", 200, "PK")
+		g.Want(rig.SecretPath+"v1.6.0.zip", 200, "PK")
 		early.Wait()
 	})
 }
@@ -263,11 +264,11 @@ func (s *agedSource) Latest(context.Context, string) ([]byte, error) {
 // The time of a list counts from when its source read the tags, and no older list is served.
 func TestAgeOfListFromGit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t, func(c *setup) {
+		g := rig.New(t, func(c *rig.Setup) {
 			c.Private, _ = private.New(private.Entry{Match: "corp.example/team", Served: true, Anyone: true, Kind: private.FromGit})
 			c.Upstream, c.ListTTL, c.StaleWait = &agedSource{Upstream: c.Upstream, age: time.Hour}, time.Hour, time.Minute
 		})
-		g.want(secretPath+"list", 200, "v1.1.0")
-		g.want(secretPath+"list", 200, "v1.2.0")
+		g.Want(rig.SecretPath+"list", 200, "v1.1.0")
+		g.Want(rig.SecretPath+"list", 200, "v1.2.0")
 	})
 }

@@ -1,4 +1,4 @@
-package mirror
+package mirror_test
 
 import (
 	"strings"
@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/mirrortest/rig"
 	"modmirror/mirror/store/gate"
 )
 
@@ -32,25 +33,25 @@ func TestPrivateHalfWrittenMod(t *testing.T) {
 		"written by the proxy":        {"", whole, false},
 		"ident in .gitattributes":     {whole + "// $Id: 1234 $\n", whole + "// $Id$\n", false},
 	} {
-		runInBubble(t, name, func(t *testing.T) {
-			g := newRig(t, served)
-			archive := secretV.String() + "\n-- secret.go --\npackage secret\n"
+		rig.RunInBubble(t, name, func(t *testing.T) {
+			g := rig.New(t, rig.Served)
+			archive := rig.SecretV.String() + "\n-- secret.go --\npackage secret\n"
 			if tt.inZip != "" {
 				archive += "-- go.mod --\n" + tt.inZip
 			} else {
 				archive += "-- go.mod/readme --\nA directory is no go.mod.\n"
 			}
-			g.up.Add(archive)
-			g.up.Tamper(secretV, artifact.Mod, func([]byte) []byte { return []byte(tt.sent) })
+			g.Up.Add(archive)
+			g.Up.Tamper(rig.SecretV, artifact.Mod, func([]byte) []byte { return []byte(tt.sent) })
 			want := tt.sent
 			if tt.refused {
-				for _, k := range kinds {
-					g.want(secretPath+"v1.0.0."+k.String(), 502, "go.mod is truncated")
+				for _, k := range rig.Kinds {
+					g.Want(rig.SecretPath+"v1.0.0."+k.String(), 502, "go.mod is truncated")
 				}
-				g.up.Heal()
-				want = string(g.up.Artifact(secretV, artifact.Mod))
+				g.Up.Heal()
+				want = string(g.Up.Artifact(rig.SecretV, artifact.Mod))
 			}
-			if got := g.want(secretPath+"v1.0.0.mod", 200, "").body; got != want {
+			if got := g.Want(rig.SecretPath+"v1.0.0.mod", 200, "").Body; got != want {
 				t.Errorf("go.mod = %.80q, want %.80q", got, want)
 			}
 		})
@@ -59,22 +60,22 @@ func TestPrivateHalfWrittenMod(t *testing.T) {
 
 func TestTypoInPrivateModRaisesNoAlarm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newPrivateCluster(t)
-		c.up.Add(secretV.String() + "\n-- go.mod --\nmodule " + secretV.Path + "\nrequire (\n<<<<<<< HEAD\n)\n")
+		c := rig.NewPrivateCluster(t)
+		c.Up.Add(rig.SecretV.String() + "\n-- go.mod --\nmodule " + rig.SecretV.Path + "\nrequire (\n<<<<<<< HEAD\n)\n")
 
-		for _, n := range c.nodes {
-			for _, k := range kinds {
-				body := n.want(secretPath+"v1.0.0."+k.String(), 403, "go.mod:3: ").body
+		for _, n := range c.Nodes {
+			for _, k := range rig.Kinds {
+				body := n.Want(rig.SecretPath+"v1.0.0."+k.String(), 403, "go.mod:3: ").Body
 				if !strings.Contains(body, "release a new version") || strings.Contains(body, "try again") || strings.Contains(body, "operator") {
 					t.Errorf("got %q, want advice to release a new version, and none to retry", body)
 				}
 			}
 		}
-		for _, n := range c.nodes {
-			if got := n.metric("verification_failures_total") + n.metric("private_source_failures_total"); got != 0 {
+		for _, n := range c.Nodes {
+			if got := n.Metric("verification_failures_total") + n.Metric("private_source_failures_total"); got != 0 {
 				t.Errorf("got %v alarms, want none", got)
 			}
-			n.nothingStored()
+			n.NothingStored()
 		}
 	})
 }
@@ -82,19 +83,19 @@ func TestTypoInPrivateModRaisesNoAlarm(t *testing.T) {
 // The record decides first, so a typo cannot hide that a stored version was changed.
 func TestTypoInChangedPrivateModRaisesAlarm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newPrivateRig(t, func(c *setup) { c.HotBytes = 1 })
-		large := secretV.String() + "\n-- go.mod --\nmodule " + secretV.Path + "\n" + strings.Repeat("// a blob\n", artifact.MaxInline)
-		g.up.Add(large)
-		g.want(secretPath+"v1.0.0.mod", 200, "module")
+		g := rig.NewPrivateRig(t, func(c *rig.Setup) { c.HotBytes = 1 })
+		large := rig.SecretV.String() + "\n-- go.mod --\nmodule " + rig.SecretV.Path + "\n" + strings.Repeat("// a blob\n", artifact.MaxInline)
+		g.Up.Add(large)
+		g.Want(rig.SecretPath+"v1.0.0.mod", 200, "module")
 		synctest.Wait() // a prefetch may still read the go.mod
 
-		man, _ := g.index.Manifest(t.Context(), secretV)
-		if err := g.store.Remove(man.Mod.Digest); err != nil {
+		man, _ := g.Index.Manifest(t.Context(), rig.SecretV)
+		if err := g.Store.Remove(man.Mod.Digest); err != nil {
 			t.Fatal(err)
 		}
-		g.up.Add(large + "require typo\n")
-		g.want(secretPath+"v1.0.0.mod", 503, "checksum mismatch")
-		if got := g.metric("verification_failures_total", gate.FailSum); got == 0 {
+		g.Up.Add(large + "require typo\n")
+		g.Want(rig.SecretPath+"v1.0.0.mod", 503, "checksum mismatch")
+		if got := g.Metric("verification_failures_total", gate.FailSum); got == 0 {
 			t.Error("got no alarm")
 		}
 	})

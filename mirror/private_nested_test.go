@@ -1,4 +1,4 @@
-package mirror
+package mirror_test
 
 import (
 	"context"
@@ -13,6 +13,7 @@ import (
 	"modmirror/mirror/auth/private"
 	"modmirror/mirror/fetch"
 	"modmirror/mirror/fetch/fetchtest"
+	"modmirror/mirror/mirrortest/rig"
 )
 
 const (
@@ -56,37 +57,37 @@ func (h *nestedHost) set(r *nestedResponses) {
 	time.Sleep(time.Hour)
 }
 
-func (h *nestedHost) install(c *setup) {
+func (h *nestedHost) install(c *rig.Setup) {
 	c.Private, _ = private.New(private.Entry{Match: "example.com/plans", Served: true, Anyone: true, Kind: private.FromGit},
 		private.Entry{Match: "example.com/team", Served: true})
 	if h.Upstream == nil {
 		h.Upstream = c.Upstream
 	}
-	c.Upstream, c.Access = h, doors{}
+	c.Upstream, c.Access = h, rig.Doors{}
 }
 
 // sharedResponses commits the responses of a node to all nodes.
 type sharedResponses struct {
 	fetchtest.Index
-	nodes func() []*node
+	nodes func() []*rig.Node
 }
 
 func (x sharedResponses) PublishResponses(ctx context.Context, responses []artifact.Response) error {
 	for _, n := range x.nodes() {
-		if err := n.index.PublishResponses(ctx, responses); err != nil {
+		if err := n.Index.PublishResponses(ctx, responses); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (g *rig) wantUtil(list string, latestStatus int, options ...func(*http.Request)) {
-	g.t.Helper()
-	if got := g.want(utilList, 200, "", options...).body; got != list {
-		g.t.Errorf("list = %q, want %q", got, list)
+func wantUtil(g *rig.Rig, list string, latestStatus int, options ...func(*http.Request)) {
+	g.T.Helper()
+	if got := g.Want(utilList, 200, "", options...).Body; got != list {
+		g.T.Errorf("list = %q, want %q", got, list)
 	}
-	g.want(utilLatest, latestStatus, "", options...)
-	g.want(utilZip, 200, "PK", options...)
+	g.Want(utilLatest, latestStatus, "", options...)
+	g.Want(utilZip, 200, "PK", options...)
 }
 
 func TestStoredModuleDoesNotHidePackageOfParent(t *testing.T) {
@@ -102,26 +103,26 @@ func TestStoredModuleDoesNotHidePackageOfParent(t *testing.T) {
 		"the directory is deleted":  {failWith(artifact.ErrLeftGit), "v0.1.0\n", 200}, // its info names no commit
 		"the module returns":        {nil, "v0.1.0\n", 200},
 	} {
-		runInBubble(t, name, func(t *testing.T) {
-			var c *cluster
+		rig.RunInBubble(t, name, func(t *testing.T) {
+			var c *rig.Cluster
 			h := &nestedHost{}
-			c = newCluster(t, 3, h.install, func(s *setup) {
-				s.Index = sharedResponses{s.Index, func() []*node { return c.nodes }}
+			c = rig.NewCluster(t, 3, h.install, func(s *rig.Setup) {
+				s.Index = sharedResponses{s.Index, func() []*rig.Node { return c.Nodes }}
 			})
-			c.up.Add(utilPath + "@v0.1.0\n-- a.go --\n")
-			c.nodes[2].wantUtil("v0.1.0\n", 200) // these responses stay in its memory
+			c.Up.Add(utilPath + "@v0.1.0\n-- a.go --\n")
+			wantUtil(c.Nodes[2].Rig, "v0.1.0\n", 200) // these responses stay in its memory
 
 			h.set(failWith(artifact.ErrPackageOfParent))
-			c.nodes[1].wantUtil("", 404)
+			wantUtil(c.Nodes[1].Rig, "", 404)
 
 			h.set(tt.then)
-			c.nodes[1].boot()
+			c.Nodes[1].Boot()
 			for _, n := range []int{2, 1, 0} {
-				c.nodes[n].wantUtil(tt.list, tt.latest)
+				wantUtil(c.Nodes[n].Rig, tt.list, tt.latest)
 			}
 
 			h.set(failWith(artifact.ErrUnavailable))
-			c.nodes[0].want(utilLatest, tt.latest, "")
+			c.Nodes[0].Want(utilLatest, tt.latest, "")
 		})
 	}
 }
@@ -129,17 +130,17 @@ func TestStoredModuleDoesNotHidePackageOfParent(t *testing.T) {
 func TestVersionOfFormerPackageIsCheckedWhenStored(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := &nestedHost{}
-		g := newRig(t, h.install)
-		g.up.Add(plans + "-- util/a.go --\n")
-		g.want("/example.com/plans/@v/v1.0.0.zip", 200, "PK")
-		g.want(utilList, 404, "")
+		g := rig.New(t, h.install)
+		g.Up.Add(rig.Plans + "-- util/a.go --\n")
+		g.Want("/example.com/plans/@v/v1.0.0.zip", 200, "PK")
+		g.Want(utilList, 404, "")
 
-		g.up.Add(utilPath + "@v0.1.0\n-- a.go --\n")
+		g.Up.Add(utilPath + "@v0.1.0\n-- a.go --\n")
 		h.set(failWith(artifact.ErrPackageOfParent))
-		g.want(utilZip, 200, "PK")
+		g.Want(utilZip, 200, "PK")
 
 		h.set(failWith(artifact.ErrUnavailable))
-		g.wantUtil("", 404)
+		wantUtil(g, "", 404)
 	})
 }
 
@@ -147,23 +148,23 @@ func TestVersionOfFormerPackageIsCheckedWhenStored(t *testing.T) {
 func TestFormerModuleChangesAListingWithoutVersions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := &nestedHost{}
-		c := newCluster(t, 3, h.install)
-		c.up.Add(utilPath + "@v0.1.0\n-- a.go --\n")
-		n := c.nodes[0]
-		n.want(utilZip, 200, "PK")
-		n.wantUtil("v0.1.0\n", 200)
+		c := rig.NewCluster(t, 3, h.install)
+		c.Up.Add(utilPath + "@v0.1.0\n-- a.go --\n")
+		n := c.Nodes[0]
+		n.Want(utilZip, 200, "PK")
+		wantUtil(n.Rig, "v0.1.0\n", 200)
 		h.set(failWith(artifact.NotExist("missing go.mod")))
-		n.wantUtil("v0.1.0\n", 200)
+		wantUtil(n.Rig, "v0.1.0\n", 200)
 
 		h.set(failWith(artifact.ErrPackageOfParent))
-		before := len(c.log)
-		n.wantUtil("", 404)
+		before := len(c.Log)
+		wantUtil(n.Rig, "", 404)
 		synctest.Wait()
 
-		if !slices.ContainsFunc(c.log[before:], func(e entry) bool { return e.listing != nil && e.listing.Latest != nil }) {
+		if !slices.ContainsFunc(c.Log[before:], func(e rig.Entry) bool { return e.Listing != nil && e.Listing.Latest != nil }) {
 			t.Error("the listing has not changed")
 		}
-		if l, err := n.index.Listing(t.Context(), utilPath); err != nil || l.Latest != nil {
+		if l, err := n.Index.Listing(t.Context(), utilPath); err != nil || l.Latest != nil {
 			t.Errorf("the listing has the @latest %s, want none: %v", l.Latest, err)
 		}
 	})
@@ -172,17 +173,17 @@ func TestFormerModuleChangesAListingWithoutVersions(t *testing.T) {
 func TestFormerModuleIsNotOfferedAfterAnImport(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := &nestedHost{}
-		g := newRig(t, h.install)
-		g.up.Add(utilPath + "@v0.1.0\n-- a.go --\n")
-		g.wantUtil("v0.1.0\n", 200)
+		g := rig.New(t, h.install)
+		g.Up.Add(utilPath + "@v0.1.0\n-- a.go --\n")
+		wantUtil(g, "v0.1.0\n", 200)
 		h.set(failWith(artifact.ErrPackageOfParent))
-		g.wantUtil("", 404)
+		wantUtil(g, "", 404)
 
 		h.set(failWith(artifact.ErrUnavailable))
-		if err := g.resolver.ImportListing(t.Context(), utilPath, nil, []byte(`{"Version":"v0.1.0"}`), time.Now()); err != nil {
+		if err := g.Parts.Resolver.ImportListing(t.Context(), utilPath, nil, []byte(`{"Version":"v0.1.0"}`), time.Now()); err != nil {
 			t.Fatal(err)
 		}
-		g.wantUtil("", 404)
+		wantUtil(g, "", 404)
 	})
 }
 
@@ -198,18 +199,18 @@ func TestFormerModuleInAnotherRepositoryNeedsPermission(t *testing.T) {
 		"stored before the move": {`{"Version":"v0.1.0"}`, 200, "v0.1.0"},
 		"stored after the move":  {`{"Version":"v0.1.0","Origin":{"ReadAs":"example.com/team/x/util"}}`, 401, "another repository"},
 	} {
-		runInBubble(t, name, func(t *testing.T) {
+		rig.RunInBubble(t, name, func(t *testing.T) {
 			h := &nestedHost{}
-			g := newRig(t, h.install)
-			g.up.Add(plans + moved)
-			g.up.Add(utilPath + "@v0.1.0\n-- a.go --\n-- .info --\n" + tt.info)
-			g.want(utilZip, 200, "PK", as("acme"))
+			g := rig.New(t, h.install)
+			g.Up.Add(rig.Plans + moved)
+			g.Up.Add(utilPath + "@v0.1.0\n-- a.go --\n-- .info --\n" + tt.info)
+			g.Want(utilZip, 200, "PK", rig.As("acme"))
 
 			for _, err := range []error{notFound, artifact.ErrUnavailable} {
 				h.set(failWith(err))
-				g.wantUtil("", 404, as("acme"))
-				g.want(utilList, tt.status, tt.text)
-				g.want(utilLatest, tt.status, tt.text)
+				wantUtil(g, "", 404, rig.As("acme"))
+				g.Want(utilList, tt.status, tt.text)
+				g.Want(utilLatest, tt.status, tt.text)
 			}
 		})
 	}

@@ -1,4 +1,4 @@
-package mirror
+package mirror_test
 
 import (
 	"strings"
@@ -7,6 +7,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth/private"
+	"modmirror/mirror/mirrortest/rig"
 )
 
 func replaceEntries(t *testing.T, l *private.List, entries ...private.Entry) {
@@ -26,16 +27,16 @@ func TestReplacedEntriesEndCachedAnswers(t *testing.T) {
 		"public":         nil,
 		"read by anyone": {{Match: "example.com/plans", Served: true, Anyone: true}},
 	} {
-		runInBubble(t, name, func(t *testing.T) {
+		rig.RunInBubble(t, name, func(t *testing.T) {
 			list := new(private.List)
 			replaceEntries(t, list, before...)
-			g := newRig(t, func(c *setup) { c.Private, c.Access = list, doors{} })
-			g.add(plans)
+			g := rig.New(t, func(c *rig.Setup) { c.Private, c.Access = list, rig.Doors{} })
+			g.Add(rig.Plans)
 			wantAll := func(status int) {
 				t.Helper()
 				for _, file := range []string{"@v/list", "@latest", "@v/v1.0.0.info", "@v/v1.0.0.mod", "@v/v1.0.0.zip"} {
-					g.want("/example.com/plans/"+file, status, "")
-					g.want("/example.com/plans/"+file, status, "") // from memory
+					g.Want("/example.com/plans/"+file, status, "")
+					g.Want("/example.com/plans/"+file, status, "") // from memory
 				}
 			}
 			wantAll(200)
@@ -51,17 +52,17 @@ func TestReplacedEntriesEndCachedAnswers(t *testing.T) {
 func TestReplacedEntriesAskAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		list := new(private.List)
-		g := newRig(t, func(c *setup) { c.Private, c.Access = list, doors{} })
-		g.want("/example.com/plans/@v/list", 404, "")
-		g.add(plans)
+		g := rig.New(t, func(c *rig.Setup) { c.Private, c.Access = list, rig.Doors{} })
+		g.Want("/example.com/plans/@v/list", 404, "")
+		g.Add(rig.Plans)
 		replaceEntries(t, list, plansForReaders)
-		g.want("/example.com/plans/@v/list", 200, "v1.0.0", as("acme"))
+		g.Want("/example.com/plans/@v/list", 200, "v1.0.0", rig.As("acme"))
 
-		g.add(strings.Replace(plans, "v1.0.0", "v1.1.0", 1))
+		g.Add(strings.Replace(rig.Plans, "v1.0.0", "v1.1.0", 1))
 		moved := plansForReaders
 		moved.Source = "another"
 		replaceEntries(t, list, moved)
-		g.want("/example.com/plans/@v/list", 200, "v1.1.0", as("acme"))
+		g.Want("/example.com/plans/@v/list", 200, "v1.1.0", rig.As("acme"))
 	})
 }
 
@@ -69,18 +70,18 @@ func TestReplacedEntriesAskAgain(t *testing.T) {
 func TestEntryArrivesDuringFetch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		list := new(private.List)
-		g := newRig(t, func(c *setup) { c.Private, c.Access, c.NoLookAhead = list, doors{}, true })
-		mv := g.add(plans)
-		g.up.Stall(mv, artifact.Zip, 1)
+		g := rig.New(t, func(c *rig.Setup) { c.Private, c.Access, c.NoLookAhead = list, rig.Doors{}, true })
+		mv := g.Add(rig.Plans)
+		g.Up.Stall(mv, artifact.Zip, 1)
 		const zip = "/example.com/plans/@v/v1.0.0.zip"
-		done := make(chan answered)
-		go func() { done <- g.get(zip) }()
-		g.wantAsked(zip, 1)
+		done := make(chan rig.Response)
+		go func() { done <- g.Request(zip) }()
+		g.WantAsked(zip, 1)
 		replaceEntries(t, list, plansForReaders)
-		g.up.Release()
-		if a := <-done; a.status != 401 {
-			t.Errorf("a client without a login got %d", a.status)
+		g.Up.Release()
+		if a := <-done; a.Status != 401 {
+			t.Errorf("a client without a login got %d", a.Status)
 		}
-		g.want("/cached-only"+zip, 404, "", as("acme"))
+		g.Want("/cached-only"+zip, 404, "", rig.As("acme"))
 	})
 }

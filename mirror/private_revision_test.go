@@ -1,4 +1,4 @@
-package mirror
+package mirror_test
 
 import (
 	"context"
@@ -11,6 +11,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/fetch"
+	"modmirror/mirror/mirrortest/rig"
 )
 
 // resolving is a source that resolves a version before each fetch, as git repositories do.
@@ -31,9 +32,9 @@ func (s *resolving) Fetch(ctx context.Context, m module.Version, k artifact.Kind
 func TestPrivateIsResolvedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		source := &resolving{}
-		g := newPrivateRig(t, func(c *setup) { source.Upstream, c.Upstream = c.Upstream, source })
-		for _, k := range kinds {
-			g.want(secretPath+"v1.0.0."+k.String(), 200, "")
+		g := rig.NewPrivateRig(t, func(c *rig.Setup) { source.Upstream, c.Upstream = c.Upstream, source })
+		for _, k := range rig.Kinds {
+			g.Want(rig.SecretPath+"v1.0.0."+k.String(), 200, "")
 		}
 		if n := source.resolved.Load(); n != 1 {
 			t.Errorf("the version was resolved %d times", n)

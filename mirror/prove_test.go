@@ -1,4 +1,4 @@
-package mirror
+package mirror_test
 
 import (
 	"context"
@@ -12,12 +12,13 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth/private"
+	"modmirror/mirror/mirrortest/rig"
 )
 
 func TestProve(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		asked := 0
-		g := newRig(t, func(c *setup) {
+		g := rig.New(t, func(c *rig.Setup) {
 			c.Private = private.Refused("corp.example.com")
 			c.Prove = func(_ context.Context, m module.Version) (any, error) {
 				asked++
@@ -30,13 +31,13 @@ func TestProve(t *testing.T) {
 				return nil, fmt.Errorf("%s is not stored: %w", m, fs.ErrNotExist)
 			}
 		})
-		a := g.want("/prove/example.com/!hello@v1.0.0", 200, `"module": "example.com/Hello@v1.0.0"`)
-		if a.header.Get("Content-Type") != "application/json" || a.header.Get("Cache-Control") != "no-store" || a.header.Get("X-Request-Id") == "" {
-			t.Errorf("%v", a.header)
+		a := g.Want("/prove/example.com/!hello@v1.0.0", 200, `"module": "example.com/Hello@v1.0.0"`)
+		if a.Header.Get("Content-Type") != "application/json" || a.Header.Get("Cache-Control") != "no-store" || a.Header.Get("X-Request-Id") == "" {
+			t.Errorf("%v", a.Header)
 		}
-		g.want("/prove/example.com/%21hello@v1.0.0", 200, "example.com/Hello")
-		g.want("/prove/example.com/other@v1.0.0", 404, "not stored")
-		g.want("/prove/example.com/broken@v1.0.0", 503, "its tree head is gone")
+		g.Want("/prove/example.com/%21hello@v1.0.0", 200, "example.com/Hello")
+		g.Want("/prove/example.com/other@v1.0.0", 404, "not stored")
+		g.Want("/prove/example.com/broken@v1.0.0", 503, "its tree head is gone")
 		if asked != 4 {
 			t.Errorf("asked %d times", asked)
 		}
@@ -46,12 +47,12 @@ func TestProve(t *testing.T) {
 			"/prove/example.com%2fhello@v1.0.0": 400, "/prove/127.0.0.1/x@v1.0.0": 400,
 			"/prove/corp.example.com/x@v1.0.0": 403, "/prove/corp.example.com/x@nonsense": 400,
 		} {
-			g.want(path, status, "")
+			g.Want(path, status, "")
 		}
 		if asked != 4 {
 			t.Errorf("nonsense was asked for")
 		}
-		if logs := g.logs.String(); strings.Contains(logs, "corp.example.com") {
+		if logs := g.Logs.String(); strings.Contains(logs, "corp.example.com") {
 			t.Errorf("the log names a private module:\n%s", logs)
 		}
 	})

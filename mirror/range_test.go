@@ -1,4 +1,4 @@
-package mirror
+package mirror_test
 
 import (
 	"fmt"
@@ -11,18 +11,21 @@ import (
 	"testing/synctest"
 
 	"golang.org/x/sync/errgroup"
+
+	"modmirror/mirror"
+	"modmirror/mirror/mirrortest/rig"
 )
 
 // A client asks for thousands of ranges at once. Each answer is bounded by the file's size and a
 // few bytes per range, and is not buffered. Other clients still get the right bytes.
 func TestRangeStorm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t)
+		g := rig.New(t)
 		var noise strings.Builder
-		for r := rand.New(rand.NewPCG(1, 2)); noise.Len() < 8*maxHot; {
+		for r := rand.New(rand.NewPCG(1, 2)); noise.Len() < 8*mirror.MaxHot; {
 			fmt.Fprintf(&noise, "%x\n", r.Uint64())
 		}
-		g.add("example.com/large@v1.0.0\n-- go.mod --\nmodule example.com/large\n-- noise.txt --\n" + noise.String())
+		g.Add("example.com/large@v1.0.0\n-- go.mod --\nmodule example.com/large\n-- noise.txt --\n" + noise.String())
 		many := func(next func(i int) string) string {
 			var b strings.Builder
 			b.WriteString("bytes=" + next(0))
@@ -40,18 +43,18 @@ func TestRangeStorm(t *testing.T) {
 			"malformed":  many(func(int) string { return "x-" }),
 		}
 		for _, path := range []string{"/example.com/large/@v/v1.0.0.zip", "/example.com/large/@v/v1.0.0.mod"} {
-			want := g.want(path, 200, "").body
+			want := g.Want(path, 200, "").Body
 			before := heap()
 			group, ctx := errgroup.WithContext(t.Context())
 			for name, ranges := range storm {
 				for range 2 {
 					group.Go(func() error {
-						req, err := http.NewRequestWithContext(ctx, http.MethodGet, g.srv.URL+path, nil)
+						req, err := http.NewRequestWithContext(ctx, http.MethodGet, g.Srv.URL+path, nil)
 						if err != nil {
 							return err
 						}
 						req.Header.Set("Range", ranges)
-						resp, err := g.net.transport.RoundTrip(req)
+						resp, err := g.Net.Transport.RoundTrip(req)
 						if err != nil {
 							return err
 						}
@@ -64,13 +67,13 @@ func TestRangeStorm(t *testing.T) {
 					})
 				}
 			}
-			if g.get(path).body != want {
+			if g.Request(path).Body != want {
 				t.Errorf("%s: other bytes during the storm", path)
 			}
 			if err := group.Wait(); err != nil {
 				t.Error(err)
 			}
-			if g.get(path).body != want {
+			if g.Request(path).Body != want {
 				t.Errorf("%s: other bytes after the storm", path)
 			}
 			if grown := heap() - before; grown > 16<<20 {

@@ -1,4 +1,4 @@
-package mirror
+package mirror_test
 
 import (
 	"context"
@@ -15,11 +15,12 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/retry"
 	"modmirror/mirror/fetch"
+	"modmirror/mirror/mirrortest/rig"
 	"modmirror/mirror/store/bucket/buckettest"
 	"modmirror/mirror/upstream"
 )
 
-func retrying(c *setup) { c.Retry = retry.Loop{Window: retry.DefaultWindow} }
+func retrying(c *rig.Setup) { c.Retry = retry.Loop{Window: retry.DefaultWindow} }
 
 // flaky is an Upstream that fails the next requests for artifacts and lists.
 type flaky struct {
@@ -35,7 +36,7 @@ func (f *flaky) fault() error {
 }
 
 // wrap is an option of a rig or a bench.
-func (f *flaky) wrap(c *setup) { f.Upstream, c.Upstream = c.Upstream, f }
+func (f *flaky) wrap(c *rig.Setup) { f.Upstream, c.Upstream = c.Upstream, f }
 
 func (f *flaky) Fetch(ctx context.Context, m module.Version, k artifact.Kind, _ *artifact.Resume,
 	accept func(io.Reader, int64, string) error) error {
@@ -55,14 +56,14 @@ func (f *flaky) Versions(ctx context.Context, path string) ([]byte, error) {
 func TestPassingFaultFailsNoRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var up flaky
-		g := newRig(t, retrying, up.wrap, noLookAhead)
+		g := rig.New(t, retrying, up.wrap, rig.NoLookAhead)
 		for _, file := range []string{"list", "v1.0.0.info", "v1.0.0.mod"} {
 			up.failures.Store(2)
-			g.want("/example.com/hello/@v/"+file, 200, "")
+			g.Want("/example.com/hello/@v/"+file, 200, "")
 		}
 
 		up.failures.Store(2)
-		c, err := g.Open(t.Context(), new(http.Request), helloV, artifact.Zip)
+		c, err := g.Open(t.Context(), new(http.Request), rig.HelloV, artifact.Zip)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -74,11 +75,11 @@ func TestPassingFaultFailsNoRequest(t *testing.T) {
 func TestLastingFaultHasItsAge(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var up flaky
-		g := newRig(t, up.wrap, func(c *setup) { c.Retry.Window = 100 * time.Millisecond })
+		g := rig.New(t, up.wrap, func(c *rig.Setup) { c.Retry.Window = 100 * time.Millisecond })
 		up.failures.Store(1000)
 
-		a := g.want("/example.com/hello/@v/v1.0.0.zip", 503, "try again later")
-		if age := a.header.Get(retry.AgeHeader); age == "" || age == "0" {
+		a := g.Want("/example.com/hello/@v/v1.0.0.zip", 503, "try again later")
+		if age := a.Header.Get(retry.AgeHeader); age == "" || age == "0" {
 			t.Errorf("%s: %q", retry.AgeHeader, age)
 		}
 	})
@@ -87,18 +88,18 @@ func TestLastingFaultHasItsAge(t *testing.T) {
 func TestOneFailureHidesNoVersion(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var up flaky
-		b := newOutageBench(t, retrying, up.wrap)
-		b.set(fourVersions+"v1.2.0\n", newestInfo, nil, 0)
+		b := rig.NewOutageBench(t, retrying, up.wrap)
+		b.Set(rig.FourVersions+"v1.2.0\n", rig.NewestInfo, nil, 0)
 		time.Sleep(time.Hour)
 
 		up.failures.Store(2)
-		b.want(listOf, 200, fourVersions+"v1.2.0\n")
+		b.Want(rig.ListOf, 200, rig.FourVersions+"v1.2.0\n")
 
 		// A stored answer does not wait for an upstream that stays down.
 		up.failures.Store(1000)
 		time.Sleep(time.Hour)
 		start := time.Now()
-		b.want(listOf, 200, upToHeld)
+		b.Want(rig.ListOf, 200, rig.UpToHeld)
 		if took := time.Since(start); took > time.Second {
 			t.Errorf("the stored list took %v", took)
 		}
@@ -107,15 +108,15 @@ func TestOneFailureHidesNoVersion(t *testing.T) {
 
 func TestHangingRefreshDelaysOneClient(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newOutageBench(t)
-		b.set(fourVersions, newestInfo, nil, time.Minute)
+		b := rig.NewOutageBench(t)
+		b.Set(rig.FourVersions, rig.NewestInfo, nil, time.Minute)
 		time.Sleep(time.Hour)
 
 		start := time.Now()
 		for range 5 {
-			b.want(listOf, 200, upToHeld)
+			b.Want(rig.ListOf, 200, rig.UpToHeld)
 		}
-		if took := time.Since(start); took != 4*b.resolver.Settings().StaleWait+retry.ConfirmAfter {
+		if took := time.Since(start); took != 4*b.Parts.Resolver.Settings().StaleWait+retry.ConfirmAfter {
 			t.Errorf("five clients took %v", took)
 		}
 		time.Sleep(time.Minute)
@@ -124,25 +125,25 @@ func TestHangingRefreshDelaysOneClient(t *testing.T) {
 
 func TestOneFailedDownloadHidesNoVersion(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t, retrying)
-		g.want("/example.com/hello/@v/v1.0.0.mod", 200, "")
-		g.want("/example.com/hello/@v/v1.0.0.zip", 200, "")
-		newer := g.add(strings.Replace(hello, "v1.0.0", "v1.1.0", 1))
+		g := rig.New(t, retrying)
+		g.Want("/example.com/hello/@v/v1.0.0.mod", 200, "")
+		g.Want("/example.com/hello/@v/v1.0.0.zip", 200, "")
+		newer := g.Add(strings.Replace(rig.Hello, "v1.0.0", "v1.1.0", 1))
 
 		zip := artifact.Request{Op: artifact.OpArtifact, Module: newer, Kind: artifact.Zip}
-		g.resolver.Health.NoteFetch(zip, retry.Mark(artifact.ErrUnavailable))
-		g.want("/example.com/hello/@v/list", 200, "v1.1.0")
+		g.Parts.Resolver.Health.NoteFetch(zip, retry.Mark(artifact.ErrUnavailable))
+		g.Want("/example.com/hello/@v/list", 200, "v1.1.0")
 	})
 }
 
 // The bucket has the only copy, and the upstream has dropped the version.
 func TestPassingFaultOfTheBucket(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := new(bucketRig)
-		g := newRig(t, b.option)
-		path, zip := b.moveZip(helloV, g)
-		g.up.Status("/", http.StatusNotFound, "")
-		g.start(b.option, retrying)
+		b := new(rig.BucketRig)
+		g := rig.New(t, b.Option)
+		path, zip := b.MoveZip(rig.HelloV, g)
+		g.Up.Status("/", http.StatusNotFound, "")
+		g.Start(b.Option, retrying)
 
 		var faults flaky
 		faults.failures.Store(2)
@@ -152,7 +153,7 @@ func TestPassingFaultOfTheBucket(t *testing.T) {
 			}
 			return nil
 		})
-		g.want(path, 200, string(zip))
+		g.Want(path, 200, string(zip))
 	})
 }
 
@@ -168,23 +169,23 @@ func TestOneRetryAfterHidesNoVersion(t *testing.T) {
 			"429 for the list":   {"/example.com/hello/@v/list", 429, true},
 			"503 for everything": {"/", 503, false},
 		} {
-			g := newRig(t)
-			g.want("/example.com/hello/@v/v1.0.0.mod", 200, "")
-			g.want("/example.com/hello/@v/v1.0.0.zip", 200, "")
-			g.add(strings.Replace(hello, "v1.0.0", "v1.1.0", 1))
-			list, err := upstream.Parse(g.up.URL(), upstream.Config{RetryFor: retry.DefaultWindow, Transport: g.net.transport})
+			g := rig.New(t)
+			g.Want("/example.com/hello/@v/v1.0.0.mod", 200, "")
+			g.Want("/example.com/hello/@v/v1.0.0.zip", 200, "")
+			g.Add(strings.Replace(rig.Hello, "v1.0.0", "v1.1.0", 1))
+			list, err := upstream.Parse(g.Up.URL(), upstream.Config{RetryFor: retry.DefaultWindow, Transport: g.Net.Transport})
 			if err != nil {
 				t.Fatal(err)
 			}
 			t.Cleanup(list.Close)
-			g.start(retrying, func(c *setup) { c.Upstream, c.ListTTL, c.NoLookAhead = list, time.Nanosecond, true })
-			g.want("/example.com/hello/@v/list", 200, "v1.1.0")
+			g.Start(retrying, func(c *rig.Setup) { c.Upstream, c.ListTTL, c.NoLookAhead = list, time.Nanosecond, true })
+			g.Want("/example.com/hello/@v/list", 200, "v1.1.0")
 
-			g.up.Status(c.prefix, c.status, "", "Retry-After", "20")
+			g.Up.Status(c.prefix, c.status, "", "Retry-After", "20")
 			for range 2 {
 				time.Sleep(time.Millisecond) // the list expires
-				if a := g.want("/example.com/hello/@v/list", 200, ""); strings.Contains(a.body, "v1.1.0") != c.whole {
-					t.Errorf("%s: the list is %q", name, a.body)
+				if a := g.Want("/example.com/hello/@v/list", 200, ""); strings.Contains(a.Body, "v1.1.0") != c.whole {
+					t.Errorf("%s: the list is %q", name, a.Body)
 				}
 			}
 		}

@@ -1,4 +1,4 @@
-package mirror
+package mirror_test
 
 import (
 	"context"
@@ -13,71 +13,71 @@ import (
 
 	"golang.org/x/mod/module"
 
+	"modmirror/mirror"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth/private"
 	"modmirror/mirror/base/flight"
 	"modmirror/mirror/fetch/fetchtest"
+	"modmirror/mirror/mirrortest/rig"
 )
-
-const helloPath = "/example.com/hello/@v/"
 
 // A fetched artifact is served from then on, also without the upstream and the database. It is
 // complete, and its SHA-256 and headers never change. HEAD, Range and ETag work.
 func TestArtifacts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t)
+		g := rig.New(t)
 		for _, round := range []string{"cold", "warm", "upstream and database down", "restarted"} {
 			switch round {
 			case "upstream and database down":
-				g.up.Down(true)
-				g.sums.Fail(artifact.ErrUnavailable)
+				g.Up.Down(true)
+				g.Sums.Fail(artifact.ErrUnavailable)
 			case "restarted":
-				g.start()
+				g.Start()
 			}
 			contentTypes := map[artifact.Kind]string{
 				artifact.Info: "application/json", artifact.Mod: "text/plain; charset=utf-8", artifact.Zip: "application/zip",
 			}
 			for _, kind := range []artifact.Kind{artifact.Info, artifact.Mod, artifact.Zip} { // a zip would bring its go.mod
 				contentType := contentTypes[kind]
-				want := string(g.up.Artifact(helloV, kind))
+				want := string(g.Up.Artifact(rig.HelloV, kind))
 				if kind == artifact.Info {
-					b, err := artifact.CanonicalInfo([]byte(want), helloV)
+					b, err := artifact.CanonicalInfo([]byte(want), rig.HelloV)
 					if err != nil {
 						t.Fatal(err)
 					}
 					want = string(b)
 				}
-				path := helloPath + "v1.0.0." + kind.String()
-				a := g.get(path)
-				if a.status != 200 || a.body != want {
-					t.Fatalf("%s: GET %s = %d %q", round, path, a.status, a.body)
+				path := rig.HelloPath + "v1.0.0." + kind.String()
+				a := g.Request(path)
+				if a.Status != 200 || a.Body != want {
+					t.Fatalf("%s: GET %s = %d %q", round, path, a.Status, a.Body)
 				}
 				etag := `"sha256:` + artifact.DigestOf([]byte(want)).String() + `"`
 				for k, v := range map[string]string{"Content-Type": contentType, "Etag": etag, "Cache-Control": "public, max-age=31536000, immutable",
 					"Content-Length": fmt.Sprint(len(want)), "X-Content-Type-Options": "nosniff"} {
-					if got := a.header.Get(k); got != v {
+					if got := a.Header.Get(k); got != v {
 						t.Errorf("%s: GET %s: %s = %q, want %q", round, path, k, got, v)
 					}
 				}
-				head := g.get(path, func(r *http.Request) { r.Method = "HEAD" })
-				if head.status != 200 || head.body != "" || head.header.Get("Content-Length") != fmt.Sprint(len(want)) || head.header.Get("Etag") != etag {
+				head := g.Request(path, func(r *http.Request) { r.Method = "HEAD" })
+				if head.Status != 200 || head.Body != "" || head.Header.Get("Content-Length") != fmt.Sprint(len(want)) || head.Header.Get("Etag") != etag {
 					t.Errorf("%s: HEAD %s = %+v", round, path, head)
 				}
-				if a := g.get(path, func(r *http.Request) { r.Header.Set("Range", "bytes=2-5") }); a.status != 206 || a.body != want[2:6] {
-					t.Errorf("%s: range of %s = %d %q", round, path, a.status, a.body)
+				if a := g.Request(path, func(r *http.Request) { r.Header.Set("Range", "bytes=2-5") }); a.Status != 206 || a.Body != want[2:6] {
+					t.Errorf("%s: range of %s = %d %q", round, path, a.Status, a.Body)
 				}
-				if a := g.get(path, func(r *http.Request) { r.Header.Set("If-None-Match", etag) }); a.status != 304 || a.body != "" {
-					t.Errorf("%s: conditional GET %s = %d", round, path, a.status)
+				if a := g.Request(path, func(r *http.Request) { r.Header.Set("If-None-Match", etag) }); a.Status != 304 || a.Body != "" {
+					t.Errorf("%s: conditional GET %s = %d", round, path, a.Status)
 				}
-				if a := g.get(path, func(r *http.Request) { r.Header.Set("Range", "bytes=99999999-") }); a.status != 416 {
-					t.Errorf("%s: range outside of %s = %d", round, path, a.status)
+				if a := g.Request(path, func(r *http.Request) { r.Header.Set("Range", "bytes=99999999-") }); a.Status != 416 {
+					t.Errorf("%s: range outside of %s = %d", round, path, a.Status)
 				}
-				if n := g.up.Count(path); n != 1 {
+				if n := g.Up.Count(path); n != 1 {
 					t.Errorf("%s: the upstream was asked %d times for %s", round, n, path)
 				}
 			}
 		}
-		if n := g.sums.Count(); n != 1 {
+		if n := g.Sums.Count(); n != 1 {
 			t.Errorf("the checksum database was asked %d times", n)
 		}
 	})
@@ -86,18 +86,18 @@ func TestArtifacts(t *testing.T) {
 // No cache may take the answer to an unmet precondition for the artifact.
 func TestUnmetCondition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t)
-		g.add("example.com/large@v1.0.0\n-- go.mod --\nmodule example.com/large\n" + strings.Repeat("// x\n", 40_000))
+		g := rig.New(t)
+		g.Add("example.com/large@v1.0.0\n-- go.mod --\nmodule example.com/large\n" + strings.Repeat("// x\n", 40_000))
 		other := func(r *http.Request) { r.Header.Set("If-Match", `"sha256:00"`) }
-		for _, path := range []string{helloPath + "v1.0.0.info", helloPath + "v1.0.0.mod", helloPath + "v1.0.0.zip", "/example.com/large/@v/v1.0.0.mod"} {
-			etag := g.want(path, 200, "").header.Get("Etag")
+		for _, path := range []string{rig.HelloPath + "v1.0.0.info", rig.HelloPath + "v1.0.0.mod", rig.HelloPath + "v1.0.0.zip", "/example.com/large/@v/v1.0.0.mod"} {
+			etag := g.Want(path, 200, "").Header.Get("Etag")
 			for _, method := range []string{"GET", "HEAD"} {
-				a := g.get(path, other, func(r *http.Request) { r.Method = method })
-				if a.status != 412 || a.header.Get("Etag") != "" || (a.body == "") != (method == "HEAD") {
-					t.Errorf("%s %s = %d, %v %q", method, path, a.status, a.header, a.body)
+				a := g.Request(path, other, func(r *http.Request) { r.Method = method })
+				if a.Status != 412 || a.Header.Get("Etag") != "" || (a.Body == "") != (method == "HEAD") {
+					t.Errorf("%s %s = %d, %v %q", method, path, a.Status, a.Header, a.Body)
 				}
 			}
-			g.want(path, 200, "", func(r *http.Request) { r.Header.Set("If-Match", etag) })
+			g.Want(path, 200, "", func(r *http.Request) { r.Header.Set("If-Match", etag) })
 		}
 	})
 }
@@ -105,13 +105,13 @@ func TestUnmetCondition(t *testing.T) {
 // An info or a go.mod never pulls the zip.
 func TestNoZipForMod(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t)
-		g.want(helloPath+"v1.0.0.info", 200, "v1.0.0")
-		g.want(helloPath+"v1.0.0.mod", 200, "module")
-		if n := g.up.Count(helloPath + "v1.0.0.zip"); n != 0 {
+		g := rig.New(t)
+		g.Want(rig.HelloPath+"v1.0.0.info", 200, "v1.0.0")
+		g.Want(rig.HelloPath+"v1.0.0.mod", 200, "module")
+		if n := g.Up.Count(rig.HelloPath + "v1.0.0.zip"); n != 0 {
 			t.Errorf("%d zips fetched", n)
 		}
-		if man, err := g.index.Manifest(t.Context(), helloV); err != nil || !man.Zip.IsZero() || man.Mod.IsZero() {
+		if man, err := g.Index.Manifest(t.Context(), rig.HelloV); err != nil || !man.Zip.IsZero() || man.Mod.IsZero() {
 			t.Errorf("manifest = %+v, %v", man, err)
 		}
 	})
@@ -120,12 +120,12 @@ func TestNoZipForMod(t *testing.T) {
 // An info keeps the upstream's Origin, and has exactly the requested version.
 func TestInfo(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t)
-		o := g.add("example.com/o@v1.0.0\n-- .info --\n{\"Time\":\"2020-01-01T00:00:00Z\", \"Version\":\"v1.0.0\",\"Origin\":{\"VCS\":\"git\"}}\n-- go.mod --\nmodule example.com/o\n")
-		g.want("/example.com/o/@v/v1.0.0.info", 200, `"Origin":{"VCS":"git"}`)
-		g.add("example.com/o@v1.1.0\n-- .info --\n{\"Version\":\"v9.9.9\"}\n-- go.mod --\nmodule example.com/o\n")
-		g.want("/example.com/o/@v/v1.1.0.info", 502, "v9.9.9")
-		if _, err := g.index.Manifest(t.Context(), module.Version{Path: o.Path, Version: "v1.1.0"}); !errors.Is(err, fs.ErrNotExist) {
+		g := rig.New(t)
+		o := g.Add("example.com/o@v1.0.0\n-- .info --\n{\"Time\":\"2020-01-01T00:00:00Z\", \"Version\":\"v1.0.0\",\"Origin\":{\"VCS\":\"git\"}}\n-- go.mod --\nmodule example.com/o\n")
+		g.Want("/example.com/o/@v/v1.0.0.info", 200, `"Origin":{"VCS":"git"}`)
+		g.Add("example.com/o@v1.1.0\n-- .info --\n{\"Version\":\"v9.9.9\"}\n-- go.mod --\nmodule example.com/o\n")
+		g.Want("/example.com/o/@v/v1.1.0.info", 502, "v9.9.9")
+		if _, err := g.Index.Manifest(t.Context(), module.Version{Path: o.Path, Version: "v1.1.0"}); !errors.Is(err, fs.ErrNotExist) {
 			t.Errorf("an info of another version was published: %v", err)
 		}
 	})
@@ -134,62 +134,62 @@ func TestInfo(t *testing.T) {
 // A branch has an info, which is not kept as immutable; it has no go.mod and no zip.
 func TestQuery(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t)
-		g.up.Alias("example.com/hello", "master", "v1.0.0")
-		a := g.want(helloPath+"master.info", 200, `"Version":"v1.0.0"`)
-		if cc := a.header.Get("Cache-Control"); cc != "public, max-age=60" || a.header.Get("Etag") != "" {
-			t.Errorf("query has %v", a.header)
+		g := rig.New(t)
+		g.Up.Alias("example.com/hello", "master", "v1.0.0")
+		a := g.Want(rig.HelloPath+"master.info", 200, `"Version":"v1.0.0"`)
+		if cc := a.Header.Get("Cache-Control"); cc != "public, max-age=60" || a.Header.Get("Etag") != "" {
+			t.Errorf("query has %v", a.Header)
 		}
-		g.want(helloPath+"master.mod", 404, "not canonical")
-		g.want(helloPath+"master.zip", 404, "not canonical")
-		if !g.index.Empty() {
+		g.Want(rig.HelloPath+"master.mod", 404, "not canonical")
+		g.Want(rig.HelloPath+"master.zip", 404, "not canonical")
+		if !g.Index.Empty() {
 			t.Error("a query was published")
 		}
-		g.want(helloPath+"master.info", 200, "") // from memory
-		if n := g.up.Count(helloPath + "master.info"); n != 1 {
+		g.Want(rig.HelloPath+"master.info", 200, "") // from memory
+		if n := g.Up.Count(rig.HelloPath + "master.info"); n != 1 {
 			t.Errorf("upstream asked %d times", n)
 		}
-		g.want(helloPath+"other.info", 404, "")
-		g.want(helloPath+"other.info", 404, "")
-		if n := g.up.Count(helloPath + "other.info"); n != 1 {
+		g.Want(rig.HelloPath+"other.info", 404, "")
+		g.Want(rig.HelloPath+"other.info", 404, "")
+		if n := g.Up.Count(rig.HelloPath + "other.info"); n != 1 {
 			t.Errorf("upstream asked %d times for a branch that it does not have", n)
 		}
-		g.up.Alias("example.com/hello", "evil", "v2.0.0") // not a version that this path can have
-		if a := g.get(helloPath + "evil.info"); a.status != 502 && a.status != 404 {
-			t.Errorf("query that resolves to a wrong version = %d", a.status)
+		g.Up.Alias("example.com/hello", "evil", "v2.0.0") // not a version that this path can have
+		if a := g.Request(rig.HelloPath + "evil.info"); a.Status != 502 && a.Status != 404 {
+			t.Errorf("query that resolves to a wrong version = %d", a.Status)
 		}
-		g.up.Down(true)
-		g.want(helloPath+"master.info", 200, "")
-		g.want(helloPath+"main.info", 503, "")
+		g.Up.Down(true)
+		g.Want(rig.HelloPath+"master.info", 200, "")
+		g.Want(rig.HelloPath+"main.info", 503, "")
 	})
 }
 
 // Build metadata is for the upstream to resolve; +incompatible works with a raw plus.
 func TestPlus(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t)
-		g.add("example.com/inc@v2.0.0+incompatible\n-- a.go --\npackage a\n")
+		g := rig.New(t)
+		g.Add("example.com/inc@v2.0.0+incompatible\n-- a.go --\npackage a\n")
 		for _, p := range []string{"/example.com/inc/@v/v2.0.0+incompatible", "/example.com/inc/@v/v2.0.0%2Bincompatible"} {
 			for _, ext := range []string{".info", ".mod", ".zip"} {
-				g.want(p+ext, 200, "")
+				g.Want(p+ext, 200, "")
 			}
 		}
-		g.want(helloPath+"v1.0.0+meta.info", 404, "")
+		g.Want(rig.HelloPath+"v1.0.0+meta.info", 404, "")
 	})
 }
 
 // "!" and "%21" are the same object; an upper-case letter is 404 and never a second entry.
 func TestEscapes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t)
-		g.add("example.com/Up/Case@v1.0.0\n-- go.mod --\nmodule example.com/Up/Case\n")
-		a := g.want("/example.com/!up/!case/@v/v1.0.0.mod", 200, "Up/Case")
-		b := g.want("/example.com/%21up/%21case/@v/v1.0.0.mod", 200, "Up/Case")
-		if a.header.Get("Etag") != b.header.Get("Etag") || g.sums.Count() != 1 {
-			t.Errorf("two objects: %v %v", a.header, b.header)
+		g := rig.New(t)
+		g.Add("example.com/Up/Case@v1.0.0\n-- go.mod --\nmodule example.com/Up/Case\n")
+		a := g.Want("/example.com/!up/!case/@v/v1.0.0.mod", 200, "Up/Case")
+		b := g.Want("/example.com/%21up/%21case/@v/v1.0.0.mod", 200, "Up/Case")
+		if a.Header.Get("Etag") != b.Header.Get("Etag") || g.Sums.Count() != 1 {
+			t.Errorf("two objects: %v %v", a.Header, b.Header)
 		}
-		g.want("/example.com/Up/Case/@v/v1.0.0.mod", 404, "write !u for U")
-		for _, r := range g.up.Requests() {
+		g.Want("/example.com/Up/Case/@v/v1.0.0.mod", 404, "write !u for U")
+		for _, r := range g.Up.Requests() {
 			if strings.Contains(r.Path, "U") {
 				t.Errorf("upstream was asked for %s", r.Path)
 			}
@@ -200,18 +200,18 @@ func TestEscapes(t *testing.T) {
 // Malformed and hostile paths are refused. They reach neither the upstream nor the database.
 func TestPathTricks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t, func(c *setup) { c.SumDB = http.NotFoundHandler() })
+		g := rig.New(t, func(c *rig.Setup) { c.SumDB = http.NotFoundHandler() })
 		for _, p := range []string{
 			"/example.com/../@v/list", "/example.com/hello/@v/list/", "/example.com/a%2fb/@v/list", "/example.com/a%00/@v/list",
 			"/example.com/hello/@v/../../../etc/passwd", "/169.254.169.254/latest/@v/list", "/127.0.0.1/x/@v/v1.0.0.info", "/localhost/x/@v/list",
 			"/example.com/a!/@v/list", "/" + strings.Repeat("x", 10<<10), "/sumdb/sum.golang.org/../../admin", "/sumdb/sum.golang.org/%2e%2e/x", "/sumdb/x%2fy",
 		} {
-			g.want(p, 400, "")
+			g.Want(p, 400, "")
 		}
 		for _, p := range []string{"/foo", "/favicon.ico", "/example.com/hello", "/example.com/hello/@v/v1.0.0.ziphash"} {
-			g.want(p, 404, "")
+			g.Want(p, 404, "")
 		}
-		if r := g.up.Requests(); len(r) > 0 || g.sums.Count() > 0 {
+		if r := g.Up.Requests(); len(r) > 0 || g.Sums.Count() > 0 {
 			t.Errorf("something went out: %v", r)
 		}
 	})
@@ -220,13 +220,13 @@ func TestPathTricks(t *testing.T) {
 // Only GET and HEAD are allowed, and a query string is ignored.
 func TestMethods(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t)
-		g.want(helloPath+"v1.0.0.mod?x=/../y", 200, "module")
+		g := rig.New(t)
+		g.Want(rig.HelloPath+"v1.0.0.mod?x=/../y", 200, "module")
 		for _, method := range []string{"POST", "PUT", "DELETE", "OPTIONS", "PATCH"} {
-			for _, p := range []string{"/", "/metrics", helloPath + "list"} {
-				a := g.want(p, 405, "use GET or HEAD", func(r *http.Request) { r.Method = method })
-				if a.header.Get("Allow") != "GET, HEAD" {
-					t.Errorf("%s: Allow = %q", method, a.header.Get("Allow"))
+			for _, p := range []string{"/", "/metrics", rig.HelloPath + "list"} {
+				a := g.Want(p, 405, "use GET or HEAD", func(r *http.Request) { r.Method = method })
+				if a.Header.Get("Allow") != "GET, HEAD" {
+					t.Errorf("%s: Allow = %q", method, a.Header.Get("Allow"))
 				}
 			}
 		}
@@ -238,27 +238,27 @@ func TestMethods(t *testing.T) {
 func TestUpstreamStatus(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for upstream, want := range map[int]int{404: 404, 410: 404, 403: 403, 451: 403, 429: 503, 500: 503, 502: 503, 503: 503, 504: 503, 401: 503, 418: 503} {
-			g := newRig(t)
+			g := rig.New(t)
 			for _, file := range []string{"list", "v1.0.0.info", "v1.0.0.mod", "v1.0.0.zip", "master.info"} {
-				g.up.Status(helloPath+file, upstream, "<p>no")
-				g.want(helloPath+file, want, "")
+				g.Up.Status(rig.HelloPath+file, upstream, "<p>no")
+				g.Want(rig.HelloPath+file, want, "")
 			}
-			g.nothingStored()
+			g.NothingStored()
 		}
-		g := newRig(t)
-		g.up.Down(true)
+		g := rig.New(t)
+		g.Up.Down(true)
 		for _, file := range []string{"list", "v1.0.0.info", "v1.0.0.mod", "v1.0.0.zip", "master.info"} {
-			g.want(helloPath+file, 503, "")
+			g.Want(rig.HelloPath+file, 503, "")
 		}
-		g.want("/example.com/hello/@latest", 503, "")
-		g.up.Down(false)
-		g.sums.Fail(fmt.Errorf("dial tcp 10.1.2.3:443: connect: refused: %w", artifact.ErrUnavailable))
-		a := g.want(helloPath+"v1.0.0.mod", 503, "checksum database")
-		if strings.Contains(a.body, "10.1.2.3") {
-			t.Errorf("address in %q", a.body)
+		g.Want("/example.com/hello/@latest", 503, "")
+		g.Up.Down(false)
+		g.Sums.Fail(fmt.Errorf("dial tcp 10.1.2.3:443: connect: refused: %w", artifact.ErrUnavailable))
+		a := g.Want(rig.HelloPath+"v1.0.0.mod", 503, "checksum database")
+		if strings.Contains(a.Body, "10.1.2.3") {
+			t.Errorf("address in %q", a.Body)
 		}
-		g.sums.Fail(nil)
-		g.want(helloPath+"v1.0.0.mod", 200, "") // an error is not remembered
+		g.Sums.Fail(nil)
+		g.Want(rig.HelloPath+"v1.0.0.mod", 200, "") // an error is not remembered
 	})
 }
 
@@ -266,55 +266,55 @@ func TestUpstreamStatus(t *testing.T) {
 // answer expires.
 func TestNegative(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t, func(c *setup) { c.NegativeTTL = time.Second })
+		g := rig.New(t, func(c *rig.Setup) { c.NegativeTTL = time.Second })
 		late := "example.com/late@v1.0.0\n-- go.mod --\nmodule example.com/late\n"
 		for _, file := range []string{"@v/v1.0.0.info", "@v/list", "@latest"} {
 			p := "/example.com/late/" + file
-			lookups := g.sums.Count()
+			lookups := g.Sums.Count()
 			for range 2 {
-				if a := g.want(p, 404, ""); a.header.Get("Cache-Control") != "public, max-age=30" {
-					t.Errorf("%s: %v", p, a.header)
+				if a := g.Want(p, 404, ""); a.Header.Get("Cache-Control") != "public, max-age=30" {
+					t.Errorf("%s: %v", p, a.Header)
 				}
 			}
-			if up, sums := g.up.Count(p), g.sums.Count()-lookups; max(up, sums) != 1 {
+			if up, sums := g.Up.Count(p), g.Sums.Count()-lookups; max(up, sums) != 1 {
 				t.Errorf("%s: asked the upstream %d times and the database %d times", p, up, sums)
 			}
 		}
-		g.add(late)
-		g.want("/example.com/late/@v/v1.0.0.mod", 200, "")   // another kind is not affected
-		g.want("/example.com/late/@v/list", 200, "v1.0.0\n") // publishing a version clears the cached 404 of the list
+		g.Add(late)
+		g.Want("/example.com/late/@v/v1.0.0.mod", 200, "")   // another kind is not affected
+		g.Want("/example.com/late/@v/list", 200, "v1.0.0\n") // publishing a version clears the cached 404 of the list
 
 		time.Sleep(time.Second - 1)
-		g.want("/example.com/late/@v/v1.0.0.info", 404, "")
+		g.Want("/example.com/late/@v/v1.0.0.info", 404, "")
 		time.Sleep(time.Nanosecond)
-		g.want("/example.com/late/@v/v1.0.0.info", 200, "")
+		g.Want("/example.com/late/@v/v1.0.0.info", 200, "")
 	})
 }
 
 // /cached-only and Disable-Module-Fetch answer from stored data, and ask no source.
 func TestCachedOnly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t)
+		g := rig.New(t)
 		only := func(r *http.Request) { r.Header.Set("Disable-Module-Fetch", "true") }
 		files := []string{"@v/v1.0.0.info", "@v/v1.0.0.mod", "@v/v1.0.0.zip", "@v/list", "@latest", "@v/master.info"}
 		for _, f := range files {
-			for _, a := range []answered{g.want("/cached-only/example.com/hello/"+f, 404, ""), g.want("/example.com/hello/"+f, 404, "", only)} {
-				if a.header.Get("Cache-Control") != "no-store" { // the answer differs without the request header
-					t.Errorf("%s: %v", f, a.header)
+			for _, a := range []rig.Response{g.Want("/cached-only/example.com/hello/"+f, 404, ""), g.Want("/example.com/hello/"+f, 404, "", only)} {
+				if a.Header.Get("Cache-Control") != "no-store" { // the answer differs without the request header
+					t.Errorf("%s: %v", f, a.Header)
 				}
 			}
 		}
-		if r := g.up.Requests(); len(r) > 0 || g.sums.Count() > 0 {
+		if r := g.Up.Requests(); len(r) > 0 || g.Sums.Count() > 0 {
 			t.Fatalf("something went out: %v", r)
 		}
-		g.up.Alias("example.com/hello", "master", "v1.0.0")
-		g.up.Alias("example.com/hello", "latest", "v1.0.0")
+		g.Up.Alias("example.com/hello", "master", "v1.0.0")
+		g.Up.Alias("example.com/hello", "latest", "v1.0.0")
 		for _, f := range files {
-			g.want("/example.com/hello/"+f, 200, "")
-			g.want("/cached-only/example.com/hello/"+f, 200, "")
-			g.want("/example.com/hello/"+f, 200, "", only)
+			g.Want("/example.com/hello/"+f, 200, "")
+			g.Want("/cached-only/example.com/hello/"+f, 200, "")
+			g.Want("/example.com/hello/"+f, 200, "", only)
 		}
-		g.want(helloPath+"v1.0.0.mod", 200, "", func(r *http.Request) { r.Header.Set("Disable-Module-Fetch", "maybe") })
+		g.Want(rig.HelloPath+"v1.0.0.mod", 200, "", func(r *http.Request) { r.Header.Set("Disable-Module-Fetch", "maybe") })
 	})
 }
 
@@ -327,16 +327,16 @@ func TestRetractionOffline(t *testing.T) {
 			"[v1.0.0, v1.1.0]": "v1.0.0\nv1.1.0\n",         // no unretracted version would remain
 			"v0.9.0":           "v1.0.0\nv1.1.0\n",
 		} {
-			g := newRig(t, noLookAhead)
-			g.add("example.com/hello@v1.1.0\n-- go.mod --\nmodule example.com/hello\n")
-			g.add("example.com/hello@v1.2.0\n-- go.mod --\nmodule example.com/hello\n\nretract " + retract + "\n")
-			g.want(helloPath+"list", 200, "")
+			g := rig.New(t, rig.NoLookAhead)
+			g.Add("example.com/hello@v1.1.0\n-- go.mod --\nmodule example.com/hello\n")
+			g.Add("example.com/hello@v1.2.0\n-- go.mod --\nmodule example.com/hello\n\nretract " + retract + "\n")
+			g.Want(rig.HelloPath+"list", 200, "")
 			for _, file := range []string{"v1.0.0.zip", "v1.0.0.mod", "v1.1.0.zip", "v1.1.0.mod", "v1.2.0.mod"} {
-				g.want(helloPath+file, 200, "")
+				g.Want(rig.HelloPath+file, 200, "")
 			}
-			g.start(func(c *setup) { c.Upstream, c.Checksums = nil, nil })
-			if a := g.want(helloPath+"list", 200, ""); a.body != want {
-				t.Errorf("retract %s: list %q, want %q", retract, a.body, want)
+			g.Start(func(c *rig.Setup) { c.Upstream, c.Checksums = nil, nil })
+			if a := g.Want(rig.HelloPath+"list", 200, ""); a.Body != want {
+				t.Errorf("retract %s: list %q, want %q", retract, a.Body, want)
 			}
 		}
 	})
@@ -345,29 +345,29 @@ func TestRetractionOffline(t *testing.T) {
 // An offline mirror serves all stored artifacts. Others are 404.
 func TestOffline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t, noLookAhead)
-		g.add("example.com/hello@v1.1.0-0.20200101000000-0123456789ab\n-- go.mod --\nmodule example.com/hello\n")
-		g.add("example.com/hello@v1.2.0\n-- go.mod --\nmodule example.com/hello\n")
-		g.want(helloPath+"v1.0.0.zip", 200, "")
-		g.want(helloPath+"v1.0.0.mod", 200, "")
-		g.want(helloPath+"v1.1.0-0.20200101000000-0123456789ab.mod", 200, "")
-		g.want(helloPath+"v1.2.0.mod", 200, "") // the go command reads it for its retractions
-		g.want(helloPath+"list", 200, "v1.0.0\nv1.2.0\n")
-		g.start(func(c *setup) { c.Upstream, c.Checksums = nil, nil })
-		before := len(g.up.Requests())
-		g.want(helloPath+"v1.0.0.zip", 200, "")
-		if a := g.want(helloPath+"list", 200, ""); a.body != "v1.0.0\n" {
-			t.Errorf("list = %q: a client can have v1.0.0 only", a.body)
+		g := rig.New(t, rig.NoLookAhead)
+		g.Add("example.com/hello@v1.1.0-0.20200101000000-0123456789ab\n-- go.mod --\nmodule example.com/hello\n")
+		g.Add("example.com/hello@v1.2.0\n-- go.mod --\nmodule example.com/hello\n")
+		g.Want(rig.HelloPath+"v1.0.0.zip", 200, "")
+		g.Want(rig.HelloPath+"v1.0.0.mod", 200, "")
+		g.Want(rig.HelloPath+"v1.1.0-0.20200101000000-0123456789ab.mod", 200, "")
+		g.Want(rig.HelloPath+"v1.2.0.mod", 200, "") // the go command reads it for its retractions
+		g.Want(rig.HelloPath+"list", 200, "v1.0.0\nv1.2.0\n")
+		g.Start(func(c *rig.Setup) { c.Upstream, c.Checksums = nil, nil })
+		before := len(g.Up.Requests())
+		g.Want(rig.HelloPath+"v1.0.0.zip", 200, "")
+		if a := g.Want(rig.HelloPath+"list", 200, ""); a.Body != "v1.0.0\n" {
+			t.Errorf("list = %q: a client can have v1.0.0 only", a.Body)
 		}
-		g.want("/example.com/hello/@latest", 200, `{"Version":"v1.0.0"}`)
-		if a := g.want(helloPath+"v1.0.0.info", 200, `{"Version":"v1.0.0"}`); a.header.Get("Etag") != "" || a.header.Get("Cache-Control") != "public, max-age=60" {
-			t.Errorf("an info that never came in is served like one that did: %v", a.header)
+		g.Want("/example.com/hello/@latest", 200, `{"Version":"v1.0.0"}`)
+		if a := g.Want(rig.HelloPath+"v1.0.0.info", 200, `{"Version":"v1.0.0"}`); a.Header.Get("Etag") != "" || a.Header.Get("Cache-Control") != "public, max-age=60" {
+			t.Errorf("an info that never came in is served like one that did: %v", a.Header)
 		}
-		g.want(helloPath+"v1.2.0.info", 200, `{"Version":"v1.2.0"}`) // otherwise "go list -m all" fails for a version that is only in the module graph
-		for _, p := range []string{helloPath + "v1.3.0.info", helloPath + "v1.2.0.zip", helloPath + "master.info", "/example.com/other/@v/list", "/example.com/other/@latest"} {
-			g.want(p, 404, "offline")
+		g.Want(rig.HelloPath+"v1.2.0.info", 200, `{"Version":"v1.2.0"}`) // otherwise "go list -m all" fails for a version that is only in the module graph
+		for _, p := range []string{rig.HelloPath + "v1.3.0.info", rig.HelloPath + "v1.2.0.zip", rig.HelloPath + "master.info", "/example.com/other/@v/list", "/example.com/other/@latest"} {
+			g.Want(p, 404, "offline")
 		}
-		if n := len(g.up.Requests()); n != before {
+		if n := len(g.Up.Requests()); n != before {
 			t.Errorf("%d requests went out", n-before)
 		}
 	})
@@ -376,7 +376,7 @@ func TestOffline(t *testing.T) {
 // A private name is refused in any encoding, and reaches no other host.
 func TestPrivate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t, func(c *setup) {
+		g := rig.New(t, func(c *rig.Setup) {
 			c.Private = private.Refused("github.com/MyCo/*,corp.example")
 			c.SumDB = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { t.Errorf("the checksum database was asked %s", r.URL) })
 		})
@@ -386,32 +386,32 @@ func TestPrivate(t *testing.T) {
 			"/cached-only/sumdb/sum.golang.org/lookup/corp.example/x@v1.0.0",
 			"/corp.example//x/@v/list", "/sumdb/sum.golang.org/lookup/corp.example//x@v1.0.0",
 		} {
-			g.want(p, 403, "GOPRIVATE")
+			g.Want(p, 403, "GOPRIVATE")
 		}
-		g.want("/github.com/!my!cow/pub/@v/list", 404, "") // not private
-		for _, r := range g.up.Requests() {
+		g.Want("/github.com/!my!cow/pub/@v/list", 404, "") // not private
+		for _, r := range g.Up.Requests() {
 			if !strings.Contains(r.Path, "cow") {
 				t.Errorf("went upstream: %s", r.Path)
 			}
 		}
-		if g.sums.Count() > 0 {
-			t.Errorf("went to the checksum database: %v", g.sums.Asked())
+		if g.Sums.Count() > 0 {
+			t.Errorf("went to the checksum database: %v", g.Sums.Asked())
 		}
 		// A path that cannot be parsed may be private too, so it is not logged.
 		for _, p := range []string{
 			"/corp.example/x/@v/master.zip", "/corp.example/x/@v/v1.0.0.exe", "/corp.example/x", "/github.com/MyCo/secret/@v/list",
 			"/github.com/!my!co%2fsecret/@v/list", "/modules/corp.example/x", "/modules/corp.example//x",
 		} {
-			if a := g.get(p); a.status != 400 && a.status != 404 {
-				t.Errorf("%s = %d", p, a.status)
+			if a := g.Request(p); a.Status != 400 && a.Status != 404 {
+				t.Errorf("%s = %d", p, a.Status)
 			}
 		}
-		g.want("/corp.example/x/@v/list", 405, "", func(r *http.Request) { r.Method = "POST" })
-		if logs := g.logs.String(); strings.Contains(logs, "secret") || strings.Contains(logs, "corp.example") {
+		g.Want("/corp.example/x/@v/list", 405, "", func(r *http.Request) { r.Method = "POST" })
+		if logs := g.Logs.String(); strings.Contains(logs, "secret") || strings.Contains(logs, "corp.example") {
 			t.Errorf("logged:\n%s", logs)
 		}
-		if g.metric("requests_total", "refused", "403") != 10 {
-			t.Errorf("refusals = %v", g.metric("requests_total", "refused", "403"))
+		if g.Metric("requests_total", "refused", "403") != 10 {
+			t.Errorf("refusals = %v", g.Metric("requests_total", "refused", "403"))
 		}
 	})
 }
@@ -420,7 +420,7 @@ func TestPrivate(t *testing.T) {
 func TestHeaderLeak(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var seen http.Header
-		g := newRig(t, func(c *setup) {
+		g := rig.New(t, func(c *rig.Setup) {
 			c.SumDB = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				seen = r.Header
 				if r.URL.Path != "/sumdb/sum.golang.org/latest" {
@@ -434,24 +434,24 @@ func TestHeaderLeak(t *testing.T) {
 			r.Header.Set("Proxy-Authorization", "hunter2")
 			r.Header.Set("X-Secret", "keep")
 		}
-		for _, p := range []string{helloPath + "list", helloPath + "v1.0.0.info", helloPath + "v1.0.0.zip", "/example.com/hello/@latest", helloPath + "x.info"} {
-			g.get(p, secret)
+		for _, p := range []string{rig.HelloPath + "list", rig.HelloPath + "v1.0.0.info", rig.HelloPath + "v1.0.0.zip", "/example.com/hello/@latest", rig.HelloPath + "x.info"} {
+			g.Request(p, secret)
 		}
-		for _, r := range g.up.Requests() {
+		for _, r := range g.Up.Requests() {
 			if r.Header.Get("Authorization")+r.Header.Get("Cookie")+r.Header.Get("X-Secret") != "" {
 				t.Errorf("%s: upstream sees %v", r.Path, r.Header)
 			}
 		}
-		g.want("/sumdb/sum.golang.org/latest", 200, "", secret)
+		g.Want("/sumdb/sum.golang.org/latest", 200, "", secret)
 		if seen.Get("Authorization")+seen.Get("Cookie")+seen.Get("Proxy-Authorization") != "" || seen.Get("X-Secret") == "" {
 			t.Errorf("the checksum database sees %v", seen)
 		}
-		g.want("/cached-only/sumdb/sum.golang.org/latest", 200, "", secret)
+		g.Want("/cached-only/sumdb/sum.golang.org/latest", 200, "", secret)
 		if seen.Get("Disable-Module-Fetch") != "true" {
 			t.Errorf("cached-only is lost: %v", seen)
 		}
-		if strings.Contains(g.logs.String(), "hunter2") {
-			t.Errorf("logged:\n%s", g.logs.String())
+		if strings.Contains(g.Logs.String(), "hunter2") {
+			t.Errorf("logged:\n%s", g.Logs.String())
 		}
 	})
 }
@@ -459,13 +459,13 @@ func TestHeaderLeak(t *testing.T) {
 // The first line of an error tells a person what is wrong, without repetition.
 func TestTexts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t, func(c *setup) {
+		g := rig.New(t, func(c *rig.Setup) {
 			c.Private = private.Refused("corp.example")
 			c.SumDB = http.NotFoundHandler()
 		})
 		const private = " is private and not served here: put it in the client's GOPRIVATE, and in GONOPROXY and GONOSUMDB if these are set\n"
 		for path, want := range map[string]string{
-			helloPath + "nope.zip":                        "version \"nope\" is not canonical for example.com/hello: only its .info can be requested\n",
+			rig.HelloPath + "nope.zip":                    "version \"nope\" is not canonical for example.com/hello: only its .info can be requested\n",
 			"/a/../b":                                     "path \"/a/../b\" is not clean\n",
 			"/corp.example/x/@v/list":                     "corp.example/x" + private,
 			"/sumdb/s/lookup/corp.example/x@v1.0.0":       "corp.example/x is private here and in no checksum database: put it in the client's GOPRIVATE, and in GONOPROXY and GONOSUMDB if these are set\n",
@@ -474,18 +474,18 @@ func TestTexts(t *testing.T) {
 			"/cached-only/example.com/nope/@v/v1.0.0.mod": "example.com/nope@v1.0.0 mod: not stored\n",
 			"/cached-only/example.com/nope/@v/main.info":  "example.com/nope@main: not stored\n",
 		} {
-			a := g.get(path)
-			if got, ok := strings.CutPrefix(a.body, want); !ok || !strings.HasPrefix(got, "request id: ") {
-				t.Errorf("%s: %d %q, want %q", path, a.status, a.body, want)
+			a := g.Request(path)
+			if got, ok := strings.CutPrefix(a.Body, want); !ok || !strings.HasPrefix(got, "request id: ") {
+				t.Errorf("%s: %d %q, want %q", path, a.Status, a.Body, want)
 			}
 		}
-		g.up.Tamper(helloV, artifact.Info, func([]byte) []byte { return []byte(`{"Version":"v1.2.0"}`) })
+		g.Up.Tamper(rig.HelloV, artifact.Info, func([]byte) []byte { return []byte(`{"Version":"v1.2.0"}`) })
 		want := "example.com/hello@v1.0.0 info: the info belongs to another version, v1.2.0\ntry again, or contact the operator of this mirror\nrequest id: "
-		if a := g.want(helloPath+"v1.0.0.info", 502, ""); !strings.HasPrefix(a.body, want) {
-			t.Errorf("%q, want %q", a.body, want)
+		if a := g.Want(rig.HelloPath+"v1.0.0.info", 502, ""); !strings.HasPrefix(a.Body, want) {
+			t.Errorf("%q, want %q", a.Body, want)
 		}
-		g.index.FailPublish(artifact.ErrConflict)
-		g.want(helloPath+"v1.0.0.mod", 403, "\nnot served by this mirror; contact its operator\nrequest id: ")
+		g.Index.FailPublish(artifact.ErrConflict)
+		g.Want(rig.HelloPath+"v1.0.0.mod", 403, "\nnot served by this mirror; contact its operator\nrequest id: ")
 	})
 }
 
@@ -493,10 +493,10 @@ func TestTexts(t *testing.T) {
 func TestRetryAfter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for said, want := range map[time.Duration]string{0: "5", -1: "5", 1: "1", 90*time.Second + 1: "91", time.Hour: "3600", 100 * time.Hour: "3600"} {
-			g := newRig(t)
-			g.sums.Fail(fmt.Errorf("x: %w: %w", patience(said), artifact.ErrUnavailable))
-			if a := g.want(helloPath+"v1.0.0.mod", 503, ""); a.header.Get("Retry-After") != want {
-				t.Errorf("after %v: Retry-artifact.After = %q, want %s", said, a.header.Get("Retry-After"), want)
+			g := rig.New(t)
+			g.Sums.Fail(fmt.Errorf("x: %w: %w", patience(said), artifact.ErrUnavailable))
+			if a := g.Want(rig.HelloPath+"v1.0.0.mod", 503, ""); a.Header.Get("Retry-After") != want {
+				t.Errorf("after %v: Retry-artifact.After = %q, want %s", said, a.Header.Get("Retry-After"), want)
 			}
 		}
 	})
@@ -509,14 +509,14 @@ func (p patience) RetryIn() time.Duration { return time.Duration(p) }
 
 func TestRequestID(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t)
-		a := g.want("/example.com/hello/@v/nope.mod", 404, "request id: mine-1.x", func(r *http.Request) { r.Header.Set("X-Request-Id", "mine-1.x") })
-		if a.header.Get("X-Request-Id") != "mine-1.x" {
-			t.Errorf("id is %q", a.header.Get("X-Request-Id"))
+		g := rig.New(t)
+		a := g.Want("/example.com/hello/@v/nope.mod", 404, "request id: mine-1.x", func(r *http.Request) { r.Header.Set("X-Request-Id", "mine-1.x") })
+		if a.Header.Get("X-Request-Id") != "mine-1.x" {
+			t.Errorf("id is %q", a.Header.Get("X-Request-Id"))
 		}
 		for _, evil := range []string{"a b", strings.Repeat("x", 65), "<script>", "ü"} {
-			a := g.get(helloPath+"list", func(r *http.Request) { r.Header["X-Request-Id"] = []string{evil} })
-			if id := a.header.Get("X-Request-Id"); id == evil || id == "" {
+			a := g.Request(rig.HelloPath+"list", func(r *http.Request) { r.Header["X-Request-Id"] = []string{evil} })
+			if id := a.Header.Get("X-Request-Id"); id == evil || id == "" {
 				t.Errorf("id is %q", id)
 			}
 		}
@@ -534,7 +534,7 @@ func TestFaultIsNeverNotFound(t *testing.T) {
 	}{
 		{"no error", nil, 200},
 		{"bad request", artifact.ErrBadRequest, 400},
-		{"wrong method", errMethod, 405},
+		{"wrong method", mirror.ErrMethod, 405},
 		{"unknown error", errors.New("x"), 500},
 
 		{"not found", notFound, 404},
@@ -561,7 +561,7 @@ func TestFaultIsNeverNotFound(t *testing.T) {
 		{"not found and timeout", errors.Join(notFound, context.DeadlineExceeded), 504},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			if got := StatusOf(tt.err); got != tt.want {
+			if got := mirror.StatusOf(tt.err); got != tt.want {
 				t.Errorf("StatusOf(%v) = %d, want %d", tt.err, got, tt.want)
 			}
 		})
@@ -571,12 +571,12 @@ func TestFaultIsNeverNotFound(t *testing.T) {
 // The hot cache has an artifact only under the two spellings that clients use.
 func TestHotSpellings(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t)
-		g.add("example.com/Up@v1.0.0\n-- go.mod --\nmodule example.com/Up\n")
+		g := rig.New(t)
+		g.Add("example.com/Up@v1.0.0\n-- go.mod --\nmodule example.com/Up\n")
 		for _, p := range []string{"/example.com/!up/", "/example.com/%21up/", "/ex%61mple.com/!up/", "/example.com/!u%70/", "/example.com/%21u%70/", "/exampl%65.com/%21up/"} {
-			g.want(p+"@v/v1.0.0.mod", 200, "module example.com/Up")
+			g.Want(p+"@v/v1.0.0.mod", 200, "module example.com/Up")
 		}
-		if n, _ := g.hot.Size(); n != 2 {
+		if n := g.HotEntries(); n != 2 {
 			t.Errorf("one go.mod is in memory %d times, want 2", n)
 		}
 	})
@@ -585,12 +585,12 @@ func TestHotSpellings(t *testing.T) {
 // Missing or unreadable inline bytes are not fetched again, and the answer is no 404.
 func TestUnreadableInline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		for want, err := range map[int]error{503: artifact.NotExist("no such row"), 500: errBroken} {
-			g := newRig(t, func(c *setup) { c.Index = unreadable{c.Index.(*fetchtest.MemIndex), err} })
-			g.index.Commit(t, helloV.Path, helloV.Version)
-			g.want(helloPath+"v1.0.0.mod", want, "")
-			g.want("/cached-only"+helloPath+"v1.0.0.mod", want, "")
-			if n := len(g.up.Requests()) + g.sums.Count(); n != 0 {
+		for want, err := range map[int]error{503: artifact.NotExist("no such row"), 500: rig.ErrBroken} {
+			g := rig.New(t, func(c *rig.Setup) { c.Index = unreadable{c.Index.(*fetchtest.MemIndex), err} })
+			g.Index.Commit(t, rig.HelloV.Path, rig.HelloV.Version)
+			g.Want(rig.HelloPath+"v1.0.0.mod", want, "")
+			g.Want("/cached-only"+rig.HelloPath+"v1.0.0.mod", want, "")
+			if n := len(g.Up.Requests()) + g.Sums.Count(); n != 0 {
 				t.Errorf("%v: %d requests went out", err, n)
 			}
 		}

@@ -1,4 +1,4 @@
-package mirror
+package mirror_test
 
 import (
 	"context"
@@ -13,26 +13,28 @@ import (
 
 	"golang.org/x/mod/module"
 
+	"modmirror/mirror"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/fairshare"
 	"modmirror/mirror/base/report/requests"
 	"modmirror/mirror/base/report/trace"
+	"modmirror/mirror/mirrortest/rig"
 	"modmirror/mirror/store/gate"
 )
 
 // slowUpstream is an option of a rig whose downloads begin after a delay.
-func slowUpstream(delay time.Duration) func(*setup) {
-	return func(c *setup) { c.NoLookAhead, c.Upstream = true, delayedUpstream{c.Upstream, delay} }
+func slowUpstream(delay time.Duration) func(*rig.Setup) {
+	return func(c *rig.Setup) { c.NoLookAhead, c.Upstream = true, delayedUpstream{c.Upstream, delay} }
 }
 
-func (g *rig) keptRequests(t *testing.T) []requests.Entry {
+func keptRequests(g *rig.Rig, t *testing.T) []requests.Entry {
 	synctest.Wait()
-	return g.Mirror.config.Requests.Snapshot(t.Context()).Entries
+	return g.Config().Requests.Snapshot(t.Context()).Entries
 }
 
 func TestOnlyResponseThatWaitedHasServerTiming(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t, slowUpstream(3*time.Second))
+		g := rig.New(t, slowUpstream(3*time.Second))
 		for _, tt := range []struct {
 			name, file string
 			status     int
@@ -42,7 +44,7 @@ func TestOnlyResponseThatWaitedHasServerTiming(t *testing.T) {
 			{"a hit", "v1.0.0.mod", 200, ""},
 			{"a missing version", "v9.0.0.mod", 404, ""},
 		} {
-			if got := g.want(helloPath+tt.file, tt.status, "").header.Get("Server-Timing"); got != tt.want {
+			if got := g.Want(rig.HelloPath+tt.file, tt.status, "").Header.Get("Server-Timing"); got != tt.want {
 				t.Errorf("%s: Server-Timing = %q, want %q", tt.name, got, tt.want)
 			}
 		}
@@ -52,10 +54,10 @@ func TestOnlyResponseThatWaitedHasServerTiming(t *testing.T) {
 func TestRefusedRequestIsKeptWithoutItsPathAndToken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newDoors(t)
-		g.want("/example.com/nope/@v/list", 404, "")
-		g.want("/example.com/plans/merger/@v/list", 401, "", as("s3cret"))
+		g.Want("/example.com/nope/@v/list", 404, "")
+		g.Want("/example.com/plans/merger/@v/list", 401, "", rig.As("s3cret"))
 
-		kept := g.keptRequests(t)
+		kept := keptRequests(g, t)
 		const reason = "the token is unknown, revoked or invalid"
 		want := requests.Result{Status: 401, Failed: true, Err: reason, Reason: reason}
 		if len(kept) != 1 || kept[0].Path != requests.HiddenPath || kept[0].Result != want {
@@ -66,17 +68,17 @@ func TestRefusedRequestIsKeptWithoutItsPathAndToken(t *testing.T) {
 
 func TestObservedRefusalNamesNoModule(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		logs := new(lockedBuffer)
-		g := newDoors(t, logs.atInfo)
+		logs := new(rig.LockedBuffer)
+		g := newDoors(t, logs.AtInfo)
 		r := httptest.NewRequest(http.MethodPost, "/v1/edge/sums", nil)
-		as("other")(r)
+		rig.As("other")(r)
 
 		err := g.Observe(http.Header{}, r, func(ctx context.Context) error {
 			_, err := g.Open(ctx, r, module.Version{Path: "example.com/plans/merger", Version: "v1.0.0"}, artifact.Info)
 			return err
 		})
-		logs.wantRequests(t, 1, "status=403")
-		if shown := fmt.Sprint(logs, g.keptRequests(t)); strings.Contains(shown, "merger") {
+		wantRequests(logs, t, 1, "status=403")
+		if shown := fmt.Sprint(logs, keptRequests(g, t)); strings.Contains(shown, "merger") {
 			t.Errorf("after %v, the log and the list have the module:\n%s", err, shown)
 		}
 	})
@@ -86,12 +88,12 @@ func TestRequestIDDecidesNothing(t *testing.T) {
 	for _, id := range []string{"peer", "follow"} {
 		t.Run(id, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				logs := new(lockedBuffer)
-				g := newRig(t, logs.atInfo, slowUpstream(20*time.Second), func(c *setup) { c.ClientWait = 5 * time.Second })
-				g.want(helloPath+"v1.0.0.zip", 504, "not ready after 5s", header("X-Request-Id", id))
+				logs := new(rig.LockedBuffer)
+				g := rig.New(t, logs.AtInfo, slowUpstream(20*time.Second), func(c *rig.Setup) { c.ClientWait = 5 * time.Second })
+				g.Want(rig.HelloPath+"v1.0.0.zip", 504, "not ready after 5s", header("X-Request-Id", id))
 
 				time.Sleep(time.Minute)
-				logs.wantRequests(t, 1, "msg=stored module=example.com/hello", "id="+id+"\n")
+				wantRequests(logs, t, 1, "msg=stored module=example.com/hello", "id="+id+"\n")
 			})
 		})
 	}
@@ -99,25 +101,25 @@ func TestRequestIDDecidesNothing(t *testing.T) {
 
 func TestSlowRequestNamesTheRequestThatItJoined(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		logs := new(lockedBuffer)
-		g := newRig(t, logs.atInfo, slowUpstream(20*time.Second))
+		logs := new(rig.LockedBuffer)
+		g := rig.New(t, logs.AtInfo, slowUpstream(20*time.Second))
 
-		first := httptest.NewRequest(http.MethodGet, helloPath+"v1.0.0.zip", nil)
+		first := httptest.NewRequest(http.MethodGet, rig.HelloPath+"v1.0.0.zip", nil)
 		first.Header.Set("X-Request-Id", "first")
 		go g.ServeHTTP(httptest.NewRecorder(), first)
 		time.Sleep(5 * time.Second)
-		g.want(helloPath+"v1.0.0.zip", 200, "")
+		g.Want(rig.HelloPath+"v1.0.0.zip", 200, "")
 
-		logs.wantRequests(t, 2, `waited=upstream steps="upstream 15s" joined=first`)
+		wantRequests(logs, t, 2, `waited=upstream steps="upstream 15s" joined=first`)
 	})
 }
 
 func TestIngestMetricCountsTheWaitForTheFirstByte(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t, slowUpstream(8*time.Second))
-		g.want(helloPath+"v1.0.0.zip", 200, "")
+		g := rig.New(t, slowUpstream(8*time.Second))
+		g.Want(rig.HelloPath+"v1.0.0.zip", 200, "")
 
-		families, err := g.reg.Gather()
+		families, err := g.Reg.Gather()
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -144,10 +146,10 @@ func (s slowChecksums) Record(ctx context.Context, m module.Version) (artifact.R
 
 func TestIngestMetricCountsDownloadThatEndsDuringLookup(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t, noLookAhead, func(c *setup) { c.Checksums = slowChecksums{c.Checksums} })
-		g.want(helloPath+"v1.0.0.mod", 200, "")
+		g := rig.New(t, rig.NoLookAhead, func(c *rig.Setup) { c.Checksums = slowChecksums{c.Checksums} })
+		g.Want(rig.HelloPath+"v1.0.0.mod", 200, "")
 
-		if n := g.metric("ingest_seconds", "download"); n != 1 {
+		if n := g.Metric("ingest_seconds", "download"); n != 1 {
 			t.Errorf("stage download observed %v times, want 1", n)
 		}
 	})
@@ -155,17 +157,11 @@ func TestIngestMetricCountsDownloadThatEndsDuringLookup(t *testing.T) {
 
 func TestHotHitHasNoTrace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t)
+		g := rig.New(t)
 		for i, want := range []bool{true, false} {
-			r := httptest.NewRequest(http.MethodGet, helloPath+"v1.0.0.mod", nil)
-			var served *response
-			g.serve(httptest.NewRecorder(), r, Options{Repeat: true}, func(w *response, r *http.Request) error {
-				served = w
-				return g.serveModule(w, r)
-			})
-
-			if got := served.trace != nil; got != want || served.status != 200 {
-				t.Errorf("request %d: status %d; has a trace: %v, want %v", i+1, served.status, got, want)
+			r := httptest.NewRequest(http.MethodGet, rig.HelloPath+"v1.0.0.mod", nil)
+			if status, got := g.ServeTraced(r); got != want || status != 200 {
+				t.Errorf("request %d: status %d; has a trace: %v, want %v", i+1, status, got, want)
 			}
 		}
 	})
@@ -174,11 +170,11 @@ func TestHotHitHasNoTrace(t *testing.T) {
 func TestRefusalIsKeptWithAReasonThatNamesNoModule(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newDoors(t)
-		g.want("/example.com/plans/merger/@v/v1.0.0.mod", 403, "", as("other"))
+		g.Want("/example.com/plans/merger/@v/v1.0.0.mod", 403, "", rig.As("other"))
 		time.Sleep(time.Second)
-		g.want("/example.com/plans/merger/@v/v1.0.0.mod", 401, "")
+		g.Want("/example.com/plans/merger/@v/v1.0.0.mod", 401, "")
 
-		kept := g.keptRequests(t)
+		kept := keptRequests(g, t)
 		isExplained := len(kept) == 2 &&
 			strings.Contains(kept[0].Err, "permission") && strings.Contains(kept[1].Err, "no token")
 		if !isExplained || strings.Contains(fmt.Sprint(kept), "merger") {
@@ -191,16 +187,16 @@ func TestKeptReasonIsTheTextOfTheResponse(t *testing.T) {
 	for want, serve := range map[string]func(http.ResponseWriter, *http.Request) error{
 		"internal error": func(http.ResponseWriter, *http.Request) error { return errors.New("open /data: broken") },
 		"the database is slow": func(w http.ResponseWriter, _ *http.Request) error {
-			w.(*response).NoteError(errors.New("the database is slow"))
+			w.(interface{ NoteError(error) }).NoteError(errors.New("the database is slow"))
 			w.WriteHeader(http.StatusGatewayTimeout)
 			return nil
 		},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			g := newRig(t)
-			g.Wrap(Options{}, serve).ServeHTTP(httptest.NewRecorder(), httptest.NewRequest("GET", "/page", nil))
+			g := rig.New(t)
+			g.Wrap(mirror.Options{}, serve).ServeHTTP(httptest.NewRecorder(), httptest.NewRequest("GET", "/page", nil))
 
-			if kept := g.keptRequests(t); len(kept) != 1 || kept[0].Reason != want {
+			if kept := keptRequests(g, t); len(kept) != 1 || kept[0].Reason != want {
 				t.Errorf("the list has %+v, want the reason %q", kept, want)
 			}
 		})
@@ -221,8 +217,8 @@ func TestRedirectAndRejectedFormAreNoFailures(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				g := newRig(t)
-				page := g.Wrap(Options{Form: true}, func(w http.ResponseWriter, _ *http.Request) error {
+				g := rig.New(t)
+				page := g.Wrap(mirror.Options{Form: true}, func(w http.ResponseWriter, _ *http.Request) error {
 					if tt.location != "" {
 						w.Header().Set("Location", tt.location)
 					}
@@ -231,7 +227,7 @@ func TestRedirectAndRejectedFormAreNoFailures(t *testing.T) {
 				})
 				page.ServeHTTP(httptest.NewRecorder(), httptest.NewRequest(tt.method, "/account", nil))
 
-				if kept := g.keptRequests(t); (len(kept) > 0) != tt.isKept || tt.isKept && kept[0].Err == "" {
+				if kept := keptRequests(g, t); (len(kept) > 0) != tt.isKept || tt.isKept && kept[0].Err == "" {
 					t.Errorf("the list has %+v, want an entry with a reason: %v", kept, tt.isKept)
 				}
 			})
@@ -245,8 +241,8 @@ func TestDownloadThatOutlastsTheLookupGetsAllTheTime(t *testing.T) {
 		time.Second / 2: "sumdb;dur=1000, source;dur=0,",
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			g := newRig(t, slowUpstream(download), func(c *setup) { c.Checksums = slowChecksums{c.Checksums} })
-			got := g.want(helloPath+"v1.0.0.info", 200, "").header.Get("Server-Timing")
+			g := rig.New(t, slowUpstream(download), func(c *rig.Setup) { c.Checksums = slowChecksums{c.Checksums} })
+			got := g.Want(rig.HelloPath+"v1.0.0.info", 200, "").Header.Get("Server-Timing")
 			if !strings.HasPrefix(got, want) {
 				t.Errorf("a download of %v beside a lookup of 1s: got %q, want %q", download, got, want)
 			}
@@ -269,17 +265,17 @@ func TestTimeAtTrustedBalancerIsAStep(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				g := newRig(t)
-				g.Mirror.config.Proxies, _ = fairshare.ParseProxies([]string{"192.0.2.1"})
-				g.want(helloPath+"v1.0.0.mod", 200, "") // the next request is a hot hit
+				g := rig.New(t)
+				g.Config().Proxies, _ = fairshare.ParseProxies([]string{"192.0.2.1"})
+				g.Want(rig.HelloPath+"v1.0.0.mod", 200, "") // the next request is a hot hit
 
-				r := httptest.NewRequest(http.MethodGet, helloPath+"v1.0.0.mod", nil)
+				r := httptest.NewRequest(http.MethodGet, rig.HelloPath+"v1.0.0.mod", nil)
 				r.RemoteAddr = tt.from
 				r.Header.Set("X-First-Sent", fmt.Sprintf("%.3f", float64(time.Now().Add(-tt.age).UnixMilli())/1000))
 				g.ServeHTTP(httptest.NewRecorder(), r)
 
 				var got string
-				for _, e := range g.keptRequests(t) {
+				for _, e := range keptRequests(g, t) {
 					got += trace.Describe(trace.Totals(e.Steps))
 				}
 				if got != tt.want {

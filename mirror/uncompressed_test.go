@@ -1,4 +1,4 @@
-package mirror
+package mirror_test
 
 import (
 	"encoding/hex"
@@ -15,27 +15,29 @@ import (
 
 	"golang.org/x/mod/module"
 
+	"modmirror/mirror"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/fetch/fetchtest"
 	"modmirror/mirror/mirrortest"
+	"modmirror/mirror/mirrortest/rig"
 	"modmirror/mirror/store/repack"
 )
 
 // uncompressedRig returns a rig with /uncompressed. Each repacking first calls writable.
-func uncompressedRig(t *testing.T, writable func() error, options ...func(*setup)) *rig {
-	g := newRig(t, append(options, func(c *setup) {
+func uncompressedRig(t *testing.T, writable func() error, options ...func(*rig.Setup)) *rig.Rig {
+	g := rig.New(t, append(options, func(c *rig.Setup) {
 		c.Uncompressed = repack.Settings{Dir: t.TempDir(), Limit: 1 << 30, Writable: writable}
 	})...)
-	g.routes[UncompressedPrefix+"/"] = g.Uncompressed(http.NotFoundHandler())
+	g.Routes[mirror.UncompressedPrefix+"/"] = g.Uncompressed(http.NotFoundHandler())
 	return g
 }
 
 // addText adds a version with a file that compresses to a half, and returns its zip's path.
-func (g *rig) addText(size int) (mv module.Version, path, text string) {
+func addText(g *rig.Rig, size int) (mv module.Version, path, text string) {
 	noise := make([]byte, size/2)
 	_, _ = rand.NewChaCha8([32]byte{}).Read(noise)
 	text = hex.EncodeToString(noise)
-	mv = g.add(fmt.Sprintf("example.com/text%d@v1.0.0\n-- text --\n%s\n", size, text))
+	mv = g.Add(fmt.Sprintf("example.com/text%d@v1.0.0\n-- text --\n%s\n", size, text))
 	return mv, "/" + mv.Path + "/@v/v1.0.0.zip", text
 }
 
@@ -51,40 +53,40 @@ func TestUncompressedZip(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := uncompressedRig(t, nil)
 		for _, size := range []int{2000, 100_000, 300_000} { // both in memory, only the original, neither
-			mv, path, text := g.addText(size)
-			g.want("/uncompressed/cached-only"+path, 404, "")
-			first := g.want("/uncompressed"+path, 200, text)
-			etag := first.header.Get("Etag")
-			if sum, _ := g.up.Sums(mv); mirrortest.ZipSum([]byte(first.body)) != sum {
+			mv, path, text := addText(g, size)
+			g.Want("/uncompressed/cached-only"+path, 404, "")
+			first := g.Want("/uncompressed"+path, 200, text)
+			etag := first.Header.Get("Etag")
+			if sum, _ := g.Up.Sums(mv); mirrortest.ZipSum([]byte(first.Body)) != sum {
 				t.Errorf("%s has another sum", path)
 			}
 			for range 2 { // the second answer can come from memory
-				plain, again := g.want(path, 200, ""), g.want("/uncompressed"+path, 200, "")
-				if plain.body != string(g.up.Artifact(mv, artifact.Zip)) || plain.header.Get("Etag") == etag {
+				plain, again := g.Want(path, 200, ""), g.Want("/uncompressed"+path, 200, "")
+				if plain.Body != string(g.Up.Artifact(mv, artifact.Zip)) || plain.Header.Get("Etag") == etag {
 					t.Errorf("%s lacks the upstream's bytes, or has the ETag of the repacked zip", path)
 				}
-				if again.body != first.body || again.header.Get("Etag") != etag {
+				if again.Body != first.Body || again.Header.Get("Etag") != etag {
 					t.Errorf("/uncompressed%s has changed", path)
 				}
-				g.want("/uncompressed"+path, 200, text, asking("Range", "bytes=9-", "If-Range", plain.header.Get("Etag")))
+				g.Want("/uncompressed"+path, 200, text, asking("Range", "bytes=9-", "If-Range", plain.Header.Get("Etag")))
 			}
 			path = "/uncompressed" + path
-			g.want(strings.Replace(path, "/ex", "/cached-only/ex", 1), 200, text)
-			g.want(path, 304, "", asking("If-None-Match", etag))
-			if part := g.want(path, 206, "", asking("Range", "bytes=9-", "If-Range", etag)); part.body != first.body[9:] {
+			g.Want(strings.Replace(path, "/ex", "/cached-only/ex", 1), 200, text)
+			g.Want(path, 304, "", asking("If-None-Match", etag))
+			if part := g.Want(path, 206, "", asking("Range", "bytes=9-", "If-Range", etag)); part.Body != first.Body[9:] {
 				t.Errorf("%s: wrong range", path)
 			}
-			head := g.want(path, 200, "", func(r *http.Request) { r.Method = http.MethodHead })
-			if got := head.header.Get("Content-Length"); got != fmt.Sprint(len(first.body)) {
-				t.Errorf("HEAD %s: length %s, want %d", path, got, len(first.body))
+			head := g.Want(path, 200, "", func(r *http.Request) { r.Method = http.MethodHead })
+			if got := head.Header.Get("Content-Length"); got != fmt.Sprint(len(first.Body)) {
+				t.Errorf("HEAD %s: length %s, want %d", path, got, len(first.Body))
 			}
 		}
-		g.want("/uncompressed/example.com/hello/@v/list", 200, "v1.0.0")
-		g.want("/uncompressed/", 200, "GOPROXY")
-		g.want("/uncompressed/metrics", 404, "")
+		g.Want("/uncompressed/example.com/hello/@v/list", 200, "v1.0.0")
+		g.Want("/uncompressed/", 200, "GOPROXY")
+		g.Want("/uncompressed/metrics", 404, "")
 		const tiny = "/example.com/hello/@v/v1.0.0.zip"
-		if a, b := g.want("/uncompressed"+tiny, 200, ""), g.want(tiny, 200, ""); a.body != b.body ||
-			a.header.Get("Etag") != b.header.Get("Etag") {
+		if a, b := g.Want("/uncompressed"+tiny, 200, ""), g.Want(tiny, 200, ""); a.Body != b.Body ||
+			a.Header.Get("Etag") != b.Header.Get("Etag") {
 			t.Errorf("a zip that gains nothing was changed")
 		}
 	})
@@ -100,22 +102,22 @@ func TestUncompressedOnAFullDisk(t *testing.T) {
 			}
 			return errors.New("full")
 		})
-		mv, path, text := g.addText(2000)
-		a := g.want("/uncompressed"+path, 200, "", asking("Range", "bytes=9-"))
-		if a.body != string(g.up.Artifact(mv, artifact.Zip)) || a.header["Etag"] != nil || a.header.Get("Cache-Control") != "no-store" {
-			t.Errorf("want the whole original, without an ETag; got %d bytes and %v", len(a.body), a.header)
+		mv, path, text := addText(g, 2000)
+		a := g.Want("/uncompressed"+path, 200, "", asking("Range", "bytes=9-"))
+		if a.Body != string(g.Up.Artifact(mv, artifact.Zip)) || a.Header["Etag"] != nil || a.Header.Get("Cache-Control") != "no-store" {
+			t.Errorf("want the whole original, without an ETag; got %d bytes and %v", len(a.Body), a.Header)
 		}
 		free.Store(true)
-		g.want("/uncompressed"+path, 200, text)
+		g.Want("/uncompressed"+path, 200, text)
 	})
 }
 
 func TestRemovalDuringRepacking(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := &fetchtest.OneRemoval{Module: module.Version{Path: "example.com/text2000", Version: "v1.0.0"}}
-		g := uncompressedRig(t, func() error { r.Toggle(); return nil }, func(c *setup) { c.Removals = r })
-		_, path, _ := g.addText(2000)
-		g.want("/uncompressed"+path, 403, "was removed")
+		g := uncompressedRig(t, func() error { r.Toggle(); return nil }, func(c *rig.Setup) { c.Removals = r })
+		_, path, _ := addText(g, 2000)
+		g.Want("/uncompressed"+path, 403, "was removed")
 	})
 }
 
@@ -123,12 +125,12 @@ func TestRemovalDuringRepacking(t *testing.T) {
 func TestRepackingFindsADamagedOriginal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := uncompressedRig(t, nil)
-		mv, path, _ := g.addText(300_000)
-		good := g.want(path, 200, "").body
+		mv, path, _ := addText(g, 300_000)
+		good := g.Want(path, 200, "").Body
 		synctest.Wait() // a prefetch may still read the zip
 
 		digest := artifact.DigestOf([]byte(good)).String()
-		blob := filepath.Join(g.dir, "blobs", "sha256", digest[:2], digest)
+		blob := filepath.Join(g.Dir, "blobs", "sha256", digest[:2], digest)
 		info, err := os.Stat(blob)
 		if err != nil {
 			t.Fatal(err)
@@ -139,9 +141,9 @@ func TestRepackingFindsADamagedOriginal(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := g.want("/uncompressed"+path, 200, ""); got.body != string(g.up.Artifact(mv, artifact.Zip)) {
+		if got := g.Want("/uncompressed"+path, 200, ""); got.Body != string(g.Up.Artifact(mv, artifact.Zip)) {
 			t.Errorf("got %d bytes (the damaged ones: %v), want the repaired original of %d",
-				len(got.body), got.body == string(rotten), len(good))
+				len(got.Body), got.Body == string(rotten), len(good))
 		}
 	})
 }
@@ -149,11 +151,11 @@ func TestRepackingFindsADamagedOriginal(t *testing.T) {
 func TestUncompressedOutlastsAPassingFault(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var up flaky
-		g := uncompressedRig(t, func() error { return nil }, retrying, up.wrap, noLookAhead)
+		g := uncompressedRig(t, func() error { return nil }, retrying, up.wrap, rig.NoLookAhead)
 
 		for _, file := range []string{"v1.0.0.mod", "v1.0.0.zip"} {
 			up.failures.Store(2)
-			g.want(UncompressedPrefix+"/example.com/hello/@v/"+file, 200, "")
+			g.Want(mirror.UncompressedPrefix+"/example.com/hello/@v/"+file, 200, "")
 		}
 	})
 }

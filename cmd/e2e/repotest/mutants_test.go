@@ -161,8 +161,10 @@ func (h *mutantRunner) overlay(m mutant) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	if err := h.dropOtherTests(m, files); err != nil {
-		return "", err
+	for pkg := range strings.FieldsSeq(m.pkg) {
+		if err := h.dropOtherTests(m, pkg, files); err != nil {
+			return "", err
+		}
 	}
 	dir, err := os.MkdirTemp(h.dir, "")
 	if err != nil {
@@ -190,12 +192,12 @@ var (
 	lineComment  = regexp.MustCompile(`(?m)^\s*//.*$`)
 )
 
-// dropOtherTests adds the test files of m's package to files, with each test that m does not need
+// dropOtherTests adds the test files of a package to files, with each test that m does not need
 // renamed to _. The compiler generates no code for such a function. A test that other code names
 // stays, because it may be called or run as a child process.
-func (h *mutantRunner) dropOtherTests(m mutant, files map[string][]byte) error {
+func (h *mutantRunner) dropOtherTests(m mutant, pkg string, files map[string][]byte) error {
 	tree := os.DirFS(h.root)
-	names, err := fs.Glob(tree, path.Join(m.pkg, "*_test.go"))
+	names, err := fs.Glob(tree, path.Join(pkg, "*_test.go"))
 	if err != nil {
 		return err
 	}
@@ -245,7 +247,7 @@ func (h *mutantRunner) test(ctx context.Context, m mutant, flags ...string) (*ou
 	ctx, cancel := context.WithTimeout(ctx, h.limit+2*time.Minute) // plus time for the build
 	defer cancel()
 	args := slices.Concat([]string{"test", "-json", "-count=1", "-vet=off", "-tags=long", quickBuild, "-overlay", overlay,
-		"-timeout", h.limit.String(), "-run", "^(" + strings.Join(m.tests, "|") + ")$"}, flags, []string{m.pkg})
+		"-timeout", h.limit.String(), "-run", "^(" + strings.Join(m.tests, "|") + ")$"}, flags, strings.Fields(m.pkg))
 	cmd := exec.CommandContext(ctx, "go", args...)
 	cmd.Dir = h.root
 	cmd.Env = append(os.Environ(), "RAPID_SHRINKTIME=0s", "RAPID_NOFAILFILE=true") // any failing case will do

@@ -33,7 +33,7 @@ import (
 type mutant struct {
 	name     string
 	promises []string
-	pkg      string
+	pkg      string // the packages of the tests, separated by spaces
 	tests    []string
 	ends     string // "panic" or "timeout", if a test may fail that way
 	edits    []edit

@@ -59,7 +59,7 @@ const (
 	fail                      // return the error, which the handler retries if it is transient
 )
 
-// decide says what a list or query gets. mirror/testdata/outages.txt shows the results.
+// decide says what a list or query gets. testdata/outages.txt shows the results.
 func decide(s situation) verdict {
 	switch {
 	case s.fault == 0:
