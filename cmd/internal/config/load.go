@@ -126,5 +126,18 @@ func SetFromEnv(fs *pflag.FlagSet) error {
 			errs = append(errs, Errorf("%s=%q: %v", Variable(f.Name), v, ValueError(f, err)))
 		}
 	})
+	return errors.Join(append(errs, refuseFormerVariables(fs))...)
+}
+
+// refuseFormerVariables returns an error if a peer certificate is set only by its former variable.
+// Other unknown variables get a warning, but here a node would start with other credentials.
+func refuseFormerVariables(fs *pflag.FlagSet) error {
+	var errs []error
+	for _, part := range []string{"ca", "cert", "key"} {
+		former, f := Variable("tls-"+part), fs.Lookup("peer-"+part)
+		if os.Getenv(former) != "" && f != nil && !f.Changed {
+			errs = append(errs, Errorf("%s is no longer read: rename it to %s", former, Variable(f.Name)))
+		}
+	}
 	return errors.Join(errs...)
 }
