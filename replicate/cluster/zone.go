@@ -149,8 +149,8 @@ const maxBlobsPerChange = 2
 // maxUnscannedBlobs returns an upper bound on the blobs that a member may be missing from catalog
 // changes that it has not checked yet.
 func (v *View) maxUnscannedBlobs(m MemberView) int64 {
-	// Older releases do not report how far they have scanned the catalog (m.Looked), but it is at
-	// least as far as m.Blobs, the seq up to which the member has every blob.
+	// A member that does not say how far it has scanned the catalog (m.Looked) is at least at
+	// m.Blobs, the seq up to which it has every blob.
 	looked := m.Blobs
 	if m.Looked != nil {
 		looked = *m.Looked
