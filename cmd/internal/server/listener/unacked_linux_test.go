@@ -38,8 +38,8 @@ func TestDrainWaitsForPausedReaderButNotForDeadLink(t *testing.T) {
 
 	toDead, dead := connectedPair(t)
 	control(dead, func(fd int) {
-		dropAll := &unix.SockFprog{Len: 1, Filter: &unix.SockFilter{Code: unix.BPF_RET | unix.BPF_K}}
-		if err := unix.SetsockoptSockFprog(fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, dropAll); err != nil {
+		// No packet has this TTL, so the socket drops all. Unlike a packet filter, this needs no root.
+		if err := unix.SetsockoptInt(fd, unix.IPPROTO_IP, unix.IP_MINTTL, 255); err != nil {
 			t.Fatal(err)
 		}
 	})
