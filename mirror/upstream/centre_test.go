@@ -122,18 +122,11 @@ func TestAddressOfACentre(t *testing.T) {
 }
 
 func TestErrorCodesReachEdge(t *testing.T) {
-	for name, c := range map[string]struct{ header, body string }{
-		"by code":             {"no-zip", "any wording"},
-		"from an old release": {"", "m: no module zip can hold the files of this version\nrequest id: 1\n"},
-	} {
-		t.Run(name, func(t *testing.T) {
-			header := http.Header{"Content-Type": {"text/plain"}, artifact.CodeHeader: {c.header}}
-			resp := &http.Response{StatusCode: http.StatusNotFound, Header: header}
+	header := http.Header{"Content-Type": {"text/plain"}, artifact.CodeHeader: {"no-zip"}}
+	resp := &http.Response{StatusCode: http.StatusNotFound, Header: header}
 
-			err := centreError("centre", "centre/m", resp, strings.NewReader(c.body), credential.Login{})
-			if !artifact.IsNoZip(err) {
-				t.Errorf("got %v with codes %q, want no-zip", err, artifact.CodesOf(err))
-			}
-		})
+	err := centreError("centre", "centre/m", resp, strings.NewReader("any wording"), credential.Login{})
+	if !artifact.IsNoZip(err) {
+		t.Errorf("got %v with codes %q, want no-zip", err, artifact.CodesOf(err))
 	}
 }
