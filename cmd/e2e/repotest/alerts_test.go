@@ -139,6 +139,10 @@ func TestMetricsInDocs(t *testing.T) {
 	}
 	have := seriesOf(t)
 	for _, page := range append(pages, "../../../README.md") {
+		if namesRemovals(page) {
+			continue
+		}
+
 		b, err := os.ReadFile(page)
 		if err != nil {
 			t.Fatal(err)

@@ -32,7 +32,7 @@ func TestCommandsInDocs(t *testing.T) {
 		for _, line := range codeIn(string(b)) {
 			if strings.HasPrefix(line, "--") && !strings.Contains(line, " -- ") {
 				for _, name := range harness.ShownFlag.FindAllStringSubmatch(line, -1) {
-					if !flags[name[1]] {
+					if !flags[name[1]] && !namesRemovals(page) {
 						t.Errorf("%s names the flag --%s, which no command has", page, name[1])
 					}
 				}
@@ -50,6 +50,9 @@ func TestCommandsInDocs(t *testing.T) {
 		t.Errorf("only %d commands are shown", shown)
 	}
 }
+
+// namesRemovals reports whether a page may name flags and metrics that no longer exist.
+func namesRemovals(page string) bool { return strings.HasSuffix(page, "/changelog.md") }
 
 // codeIn returns the lines of code on a page: those of its blocks, and its spans.
 func codeIn(page string) (lines []string) {
