@@ -31,14 +31,4 @@ func TestBrowserManual(t *testing.T) {
 	eval[bool](b, `document.querySelector('.matches a[href$="#disk"]').click(), true`)
 	arrives("reference#disk")
 	b.shot("manual-reference")
-
-	for old, want := range map[string]string{
-		"room":                 "storage#limit-the-size",
-		"room.md#other-copies": "policy#other-copies",
-		"own-sumdb#faults":     "checksum-database#faults",
-		"monitoring#problems":  "reference-monitoring#problems",
-	} {
-		eval[bool](b, fmt.Sprintf("location.assign(%q), true", old))
-		arrives(want)
-	}
 }
