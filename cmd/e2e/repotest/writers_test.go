@@ -26,6 +26,7 @@ func TestOnlyTheGateWritesBlobs(t *testing.T) {
 	}
 
 	const store = "modmirror/mirror/store"
+	const rig = "modmirror/mirror/mirrortest/rig" // plants blobs for tests, and is not in the product
 	may := []string{store, "modmirror/mirror/store/gate", "modmirror/replicate/backup"}
 	list := exec.CommandContext(t.Context(), "go", "list", "-export", "-deps", "-json=ImportPath,Dir,Export,GoFiles,Deps", "modmirror/...")
 	list.Env = append(os.Environ(), "CGO_ENABLED=0")
@@ -47,7 +48,7 @@ func TestOnlyTheGateWritesBlobs(t *testing.T) {
 			t.Fatal(err)
 		}
 		exports[p.ImportPath] = p.Export
-		if slices.Contains(p.Deps, store) {
+		if slices.Contains(p.Deps, store) && p.ImportPath != rig {
 			all = append(all, p)
 		}
 	}
