@@ -179,7 +179,12 @@ func TestOneRetryAfterHidesNoVersion(t *testing.T) {
 			}
 			t.Cleanup(list.Close)
 			g.Start(retrying, func(c *rig.Setup) { c.Upstream, c.ListTTL, c.NoLookAhead = list, time.Nanosecond, true })
+
+			// An outage hides only a version whose go.mod the list could not store.
+			g.Up.Status("/example.com/hello/@v/v1.1.0.mod", 404, "")
 			g.Want("/example.com/hello/@v/list", 200, "v1.1.0")
+			synctest.Wait()
+			g.Up.Heal()
 
 			g.Up.Status(c.prefix, c.status, "", "Retry-After", "20")
 			for range 2 {
