@@ -20,6 +20,10 @@ func (f *Filter) onlyHeld(ctx context.Context, req artifact.Request) (*resolve.A
 		return nil, outcome, err
 	}
 
+	if f.refusesAll(ctx, path) {
+		return whole, outcome, nil // the rules then refuse it; after a 404, the next proxy would serve it
+	}
+
 	held, err := r.Held(ctx, path, nil)
 	if err == nil && len(held) == 0 { // all tags may be deleted, and a pinned "go install" needs an @latest
 		held, err = r.Catalog.Held(ctx, path, nil)
@@ -28,9 +32,6 @@ func (f *Filter) onlyHeld(ctx context.Context, req artifact.Request) (*resolve.A
 		return nil, outcome, err
 	}
 	if held = f.config.Fetcher.Cached(ctx, path, held); len(held) == 0 {
-		if f.refusesAll(ctx, path) {
-			return whole, outcome, nil // the rules then refuse it; after a 404, the next proxy would serve it
-		}
 		return nil, outcome, artifact.NotExist("%s: no zip of this module is stored here", path)
 	}
 
