@@ -195,9 +195,9 @@ func (c *comparison) compareStored() {
 
 // compareBundle carries all versions and rules over the air gap, and compares all files.
 func (c *comparison) compareBundle() {
-	exported := map[string]bool{} // the export itself fetches further versions
+	before := map[string]reply{} // the export itself fetches further files
 	for _, path := range c.files() {
-		exported[path] = c.ask(c.centre, c.readers[0], "/cached-only"+path).status == http.StatusOK
+		before[path] = c.ask(c.centre, c.readers[0], "/cached-only"+path)
 	}
 
 	gap, name := airGap{c.Company}, fmt.Sprint("bundle", c.changes)
@@ -208,9 +208,11 @@ func (c *comparison) compareBundle() {
 		c.waitSameReply(c.inner, path, func() (centre, site reply, intended bool) {
 			site = c.ask(c.inner.Process, "", path)
 			centre = c.askStored(path, site)
-			notExported := (!exported[path] || centre.status != http.StatusOK) && site.status == http.StatusNotFound
+			notExported := (before[path].status != http.StatusOK || centre.status != http.StatusOK) && site.status == http.StatusNotFound
 			isInfo := strings.HasSuffix(path, ".info") // it is made from the go.mod, and holds stay outside
-			return centre, site, notExported || centre.status == http.StatusNotFound ||
+			isFetchedLater := isInfo && centre.status == http.StatusOK && site.status == http.StatusOK &&
+				!strings.Contains(before[path].body, "Origin") && !strings.Contains(site.body, "Origin")
+			return centre, site, notExported || isFetchedLater || centre.status == http.StatusNotFound ||
 				isInfo && strings.Contains(centre.body, "rule: hold")
 		})
 	}
