@@ -301,7 +301,8 @@ func (k *killer) returns(p fault.Name, leader bool) {
 		logged := len(victim.Output())
 		k.arm(victim, fmt.Sprintf("%s %d kill", p, hit))
 		k.Launch(away)
-		if victim == away && needsSnapshot && away.WaitReady(30*time.Second) == nil { // it caught up from the log
+		if needsSnapshot && away.WaitReady(30*time.Second) == nil && slices.Contains(k.Alive(), victim) {
+			k.arm(victim) // the leader had not compacted its log yet, so the node caught up from there
 			continue
 		}
 		k.waitKilledAt(victim, p, logged)
