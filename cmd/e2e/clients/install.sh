@@ -3,7 +3,7 @@
 set -eu
 dir=$1
 
-conda="nodejs=24.16.0 gopls=0.20.0 bazel=9.0.0"
+conda="nodejs=24.16.0 gopls=0.20.0 bazel=9.0.0 hugo=0.162.1"
 forge="gitea=1.25.5 git-lfs"
 npm="renovate@44.121.2 @jdxcode/mise-linux-x64@2026.9.15"
 gazelle=github.com/bazelbuild/bazel-gazelle/cmd/fetch_repo@v0.53.0
@@ -12,7 +12,7 @@ wanted="$conda $forge $npm $gazelle"
 [ "$(cat "$dir/installed" 2>/dev/null)" != "$wanted" ] || exit 0
 
 if [ "$(uname -m)" != x86_64 ] || ! command -v micromamba >/dev/null; then
-	echo "make clients needs an amd64 machine with micromamba in PATH, to install Node.js, gopls, Bazel and Gitea." >&2
+	echo "make clients needs an amd64 machine with micromamba in PATH, to install Node.js, gopls, Bazel, Hugo and Gitea." >&2
 	exit 1
 fi
 
@@ -23,6 +23,6 @@ PATH=$dir/conda/bin:$PATH npm install --loglevel=error --no-audit --no-fund --ig
 GOBIN=$dir/bin go install $gazelle
 
 cd "$dir/bin"
-ln -sf ../conda/bin/node ../conda/bin/gopls ../node_modules/.bin/renovate ../node_modules/@jdxcode/mise-linux-x64/bin/mise .
+ln -sf ../conda/bin/node ../conda/bin/gopls ../conda/bin/hugo ../node_modules/.bin/renovate ../node_modules/@jdxcode/mise-linux-x64/bin/mise .
 ln -sf ../forge/bin/gitea ../forge/bin/git-lfs .
 echo "$wanted" >../installed
