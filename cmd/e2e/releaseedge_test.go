@@ -25,11 +25,11 @@ func newOfficeOf(t *testing.T, bin string) *branchOffice {
 }
 
 // startEdgeOf starts an edge that runs bin.
-func (o *branchOffice) startEdgeOf(bin string) *harness.Process {
+func (o *branchOffice) startEdgeOf(bin string, args ...string) *harness.Process {
 	o.T.Helper()
 	defer func(centre string) { o.Bin = centre }(o.Bin)
 	o.Bin = bin
-	return o.startEdge()
+	return o.startEdge(args...)
 }
 
 // Edges and centres may be upgraded in any order. Rights, rules and the ledger cross the link.

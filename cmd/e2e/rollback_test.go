@@ -18,6 +18,7 @@ import (
 
 	"modmirror/cmd/e2e/harness"
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/retry"
 	"modmirror/mirror/mirrortest/poll"
 	"modmirror/replicate/catalog"
 	"modmirror/replicate/cluster"
@@ -158,8 +159,15 @@ func newRollbackSite(t *testing.T) *rollbackSite {
 	s.Write("edge-token", edgeToken)
 	s.office = newCutOffice(s.Company)
 	s.linkEdgeTo(s.Nodes[0])
-	s.edge = s.office.startEdgeOf(s.old.Bin)
+	s.startEdge(s.old)
 	return s
+}
+
+// startEdge starts the edge with the default retry window, which the harness otherwise disables.
+// If the link has chosen a node that stops before the request arrives, the link responds with 502.
+func (s *rollbackSite) startEdge(release *harness.Site) {
+	s.T.Helper()
+	s.edge = s.office.startEdgeOf(release.Bin, "--retry-for", retry.DefaultWindow.String())
 }
 
 // run runs a command of a release at the first node.
@@ -210,7 +218,7 @@ func (s *rollbackSite) install(release *harness.Site) {
 	s.WaitInSync()
 
 	s.MustStop(s.edge)
-	s.edge = s.office.startEdgeOf(release.Bin)
+	s.startEdge(release)
 }
 
 // waitWindow waits for the rollback window, checks how the commands show it, and returns its end.
