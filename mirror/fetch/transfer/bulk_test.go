@@ -223,6 +223,10 @@ func TestBulkKeepsToTheLimit(t *testing.T) {
 			c.Nodes[0].Want("/"+mv.Path+"/@v/v1.0.0.zip", 200, "PK")
 			total += len(c.Up.Artifact(mv, artifact.Zip))
 		}
+
+		// A handler may still run after its client has the response, and node 0 would delay the bulk
+		// response for it.
+		synctest.Wait()
 		c.Set(func() { c.Down[2] = false })
 		n := c.Nodes[2]
 		defer n.Follow()()
