@@ -12,11 +12,10 @@ settings:
   listen: It also serves health checks and metrics.
   data-dir: Only one process at a time can use it.
   upstream: >-
-    After a `,`, the node falls back to the next entry on a 404 or 410. After a `|`, it falls back on any error. `file:///dir` and `off`
-    work, and `direct` [fetches from git](private-modules.md#public-modules-from-git). A URL may have a password. The node does not merge
-    version lists: the first entry that has a module supplies its list.
+    `file:///dir` and `off` work, and `direct` [fetches from git](private-modules.md#public-modules-from-git). A URL may have a password.
+    The node does not merge version lists: the first entry that has a module supplies its list.
   sumdb: The node reaches them through the upstream if the upstream proxies them, and otherwise directly. There is no `off`.
-  private: Their names never go to the upstream. Requests for them get 403, unless their entry [names a source](private-modules.md).
+  private: See [private modules](private-modules.md).
   listen-cert: It also turns on HTTP/2.
   path-prefix: Its first element must have no dot, which would look like a module path, and must not be one of the mirror's own [routes](#routes).
   program-dir: See [the CLI for developers](install.md#distribute-the-cli-to-developers).
@@ -30,23 +29,19 @@ settings:
   not-found-ttl: A [new git tag](private-modules.md#release-a-version) of a private module is available within 5 s regardless.
   no-look-ahead: Metric names call [prefetch](how-it-works.md#prefetch) *look-ahead*.
   bootstrap-expect: With `0`, the node runs alone, or joins a cluster with `--join`.
-  join: "`dns:` uses all addresses of the name. The node retries until one responds."
-  cluster-token-file: Give the file the mode 0600. The node warns if all users can read it. `modmirror cluster token --new` creates a token.
-  peer-listen: It carries Raft, blobs and commands, over mutual TLS 1.3.
+  join: "`dns:` uses all addresses of the name."
   advertise: Set it if the detected address is wrong, as it can be with NAT, containers or several networks.
-  voters: Further nodes join as nonvoters, which store and serve modules but do not vote.
   on-quorum-loss: "`passthrough` commits them [when the quorum returns](cluster.md#without-a-quorum)."
   peer-cert: It must allow both server and client use.
   pull-limit: "`0` means no limit."
-  zone: Voters are spread over the [zones](cluster.md#span-several-datacenters), and a node prefers to copy from its own zone.
+  zone: A node prefers to copy from its own [zone](cluster.md#span-several-datacenters).
   raft-profile: >-
     With `lan`, an occasional needless [election](#retries-and-timeouts) delays commits, but fails no build. If links often stall for more
     than a second, use `wan`. It is safe for nodes to have different profiles, but a failover that needs the vote of a `wan` node is as slow
     as with `wan`.
   wan-limit: >-
-    At least `64KiB`, or `0` for no limit. Transfers for a client or a commit are never slowed, but they reduce the
-    rate of background copies. With `20MB`, while clients use 15 MB/s, background copies get 5 MB/s.
-    They always get at least a tenth of the limit, here 2 MB/s.
+    At least `64KiB`, or `0` for no limit. Transfers for a client or a commit are never slowed, but count toward the limit.
+    Background copies always get at least a tenth of the limit.
     Also exempt: the upstream, backups, a scrub on request or after a loss, and the check before an eviction.
   wan-schedule: Without a time zone, the node uses its local time. The windows must not overlap.
   follow: See [followers](remote-sites.md#follow-another-mirror).
@@ -54,13 +49,11 @@ settings:
   edge: See [edges](remote-sites.md#run-an-edge).
   edge-token-file: "`modmirror edge` calls it `--token-file`."
   offline-tokens: >-
-    A known token is one that the edge has accepted before. The time counts from the [last
-    contact](reference-limits.md#when-the-primary-is-unreachable). For the same time, the edge verifies new [OIDC tokens](access.md#oidc) itself. It
-    needs the issuer only if a token is signed with a new key, or if its cached keys are a week old.
+    See [outages](reference-limits.md#when-the-primary-is-unreachable). The edge needs the OIDC issuer only if a token is signed with a
+    new key, or if its cached keys are a week old.
   low-disk: A percentage also applies to free inodes.
   exit-on-disk-fault: A leader first transfers the leadership.
   scrub-every: See [the scrub](storage.md#scrub).
-  scrub-limit: "`modmirror status` warns if it is too low to read everything within `--scrub-every`."
   trash-keep: It also applies to removed zips in the trash of a bucket.
   max-size: >-
     See [the size limit](storage.md#limit-the-size). The limit does not count the bucket's `trash/`.
@@ -68,7 +61,7 @@ settings:
   bucket: >-
     See [buckets](storage.md#add-a-bucket). Commands that take a bucket's address also have `--bucket-endpoint` and the flags below it.
   own-sumdb-bucket: >-
-    Clients can then keep their GOSUMDB [after a restore](checksum-database.md#survive-a-restore). The objects below `own/` name private
+    See [restores](checksum-database.md#survive-a-restore). The objects below `own/` name private
     modules. If you turn it on later, lookups of new versions wait until all existing records are in the bucket. After that, clients keep
     their GOSUMDB even if you restore an older backup. To turn it off, remove it from all nodes and restart them. Keep `--bucket` set, so
     that they can record the change in the bucket.
@@ -78,19 +71,17 @@ settings:
   bucket-ca-file: Without the flag and the variable, the node reads `ca_bundle` of the profile.
   bucket-addressing: "`auto` is `host` for Amazon, Google and Alibaba."
   bucket-access-key-file: See [credentials](storage.md#credentials-and-permissions).
-  own-sumdb-key-file: It turns on [the database](checksum-database.md). The node reads the file at its start and at a reload.
+  own-sumdb-key-file: It turns on [the database](checksum-database.md).
   own-sumdb-witness: Commas also separate [witnesses](checksum-database.md#witnesses). The URL may have a password.
   ledger-keep: For each row of the [ledger](policy.md#the-ledger), the time counts from its last request.
   refusals-to: >-
-    The node sends a [notification](policy.md#send-refusals-elsewhere) when the policy refuses a download. `syslog://HOST` is UDP, which
+    See [notifications](policy.md#send-refusals-elsewhere). `syslog://HOST` is UDP, which
     cannot show that an event was lost. `syslog+tls://` trusts the CAs of the system, and sends no client certificate.
   ledger-size: 64 MB hold about a million rows. The rows that a node takes over from removed nodes have the same limit again.
-  no-malware-blocks: Set it on all nodes or on none. See [malware](policy.md#malware).
+  no-malware-blocks: See [malware](policy.md#malware).
   malware-recheck: >-
     With `0`, the node rechecks a module's stored versions only when the upstream refuses a request for that module as malware.
-  drain-delay: Behind a load balancer, set `10s`.
   drain-timeout: A supervisor should wait for `--drain-delay` plus this timeout plus 5 s before it kills the node.
-  log-level: "`info` logs failed and slow requests. `debug` logs all requests, and the names of private modules."
   access-log: See [the access log](monitoring.md#access-log).
   otlp-endpoint: >-
     The node appends `/v1/traces`, if that is missing. After a 404, it tries the URL's own path.
@@ -98,7 +89,7 @@ settings:
     `OTEL_SDK_DISABLED=true` or `OTEL_TRACES_EXPORTER=none` then turns the export off.
     See [traces](monitoring.md#tracing-and-telemetry).
   otlp-header-file: One header a line. If the file becomes invalid, the node keeps the last valid headers.
-  max-connections: The connection that has been idle longest is closed first. The node uses at most 3/4 of what `ulimit -n` leaves after 256 files for its store.
+  max-connections: The node uses at most 3/4 of what `ulimit -n` leaves after 256 files for its store.
   max-connections-per-client: >-
     With IPv6, a /64 counts as one address. Behind a load balancer, set `--trusted-proxies`, or raise this to the value
     of `--max-connections`.
@@ -122,7 +113,6 @@ settings:
     On the data directory of a follower, it replaces the follower's policy and tokens by the primary's.
   offline: >-
     Version lists and `@latest` then have the unretracted versions whose zip is stored.
-  lookup-timeout: It includes the further requests that verify the response.
 
 # Sentences after the help text of a metric.
 metrics:
@@ -138,25 +128,18 @@ metrics:
   modmirror_mirror_look_ahead_total: >-
     It is `useful` if a client requests it within 10 minutes. The label `end` has the result. The other results are
     `fetched`, `failed`, `held` (already stored) and `dropped` (discarded without a fetch).
-  modmirror_replicate_conflicts: Each had [other hashes than the stored version](troubleshooting.md#a-conflict).
-  modmirror_replicate_frozen_databases: The mirror accepts no new versions from them until you [acknowledge the fork](troubleshooting.md#a-checksum-database-has-forked).
-  modmirror_own_sumdb_behind: These versions are stored, but have no record in the database yet.
+  modmirror_replicate_conflicts: See [conflicts](troubleshooting.md#a-conflict).
+  modmirror_replicate_frozen_databases: See [forks](troubleshooting.md#a-checksum-database-has-forked).
   modmirror_own_sumdb_state: "`inherited` means that signing is paused [after a restore](checksum-database.md#after-a-restore-or-recovery)."
-  modmirror_sumdb_unknown_head_lines_total: The database may have extended its format since this release of modmirror.
   modmirror_blobs_held_leaves: If it equals `modmirror_replicate_leaves`, the node has caught up.
   modmirror_cluster_under_replicated_blobs: >-
-    It is a range, because nodes report how many blobs they lack, but not which.
     `bound` is `least` or `most`, and `missing_in` is `member` or `zone`.
   modmirror_peer_refusals_total: >-
     `dialed` is `here` if this node opened the connection, and otherwise `there`. `class` is [the reason](reference-monitoring.md#reasons-for-a-refused-connection-between-nodes).
   modmirror_replicate_commands_total: A command is one requested change, such as adding a version or a token.
-  modmirror_replicate_entry_bytes: An entry of the Raft log holds a batch of commands.
-  modmirror_replicate_wan_profile: That profile has [longer timeouts](reference.md#retries-and-timeouts), for links that often stall.
-  modmirror_room_kept_total: Before it evicts a zip, the mirror checks that it could fetch it again.
-  modmirror_sumdb_tiles_behind: The node needs these tiles to serve checksum lookups for those versions offline.
-  modmirror_replicate_clock_ahead_seconds: A large value means that [the nodes' clocks differ](troubleshooting.md#clocks-differ), or did earlier.
-  modmirror_replicate_refused: For example, it was removed, or its release is too old. See [the reasons](reference-monitoring.md#reasons-for-a-refused-connection-between-nodes).
-  modmirror_cluster_roots_differ: The root is a hash of the catalog, so a difference means that a node has [diverged](troubleshooting.md#a-node-has-diverged).
+  modmirror_replicate_clock_ahead_seconds: See [clocks](troubleshooting.md#clocks-differ).
+  modmirror_replicate_refused: See [the reasons](reference-monitoring.md#reasons-for-a-refused-connection-between-nodes).
+  modmirror_cluster_roots_differ: See [diverged nodes](troubleshooting.md#a-node-has-diverged).
   modmirror_problems: See [the kinds](#problems).
   modmirror_mirror_requests_total: The class `page` includes health checks, and `warm` has the downloads of `modmirror warm`. The outcomes are those of the [access log](#access-log-fields).
   modmirror_bucket_reads_total: "`lost`, `damaged` and `failed` indicate errors."
