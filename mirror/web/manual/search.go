@@ -30,10 +30,12 @@ type hit struct {
 var fillers = strings.Fields(`a an and are at be can could do does for from happens how i if in is it me my of on or
 	our should that the there this to we what when where which why will with would you`)
 
-// synonyms maps the stem of a word that users search for to the word that the manual uses.
+// synonyms maps the stem of a word that users search for to the word that the manual prefers.
+// The search looks for both.
 var synonyms = map[string]string{
 	"blacklist":    "denylist",
 	"blocklist":    "denylist",
+	"delet":        "remov",
 	"downgrad":     "rollback",
 	"pre-populate": "warm",
 	"prepopulat":   "warm",
@@ -52,7 +54,7 @@ func parseQuery(query string) (terms []string, phrase string) {
 		word = strings.TrimRight(strings.TrimLeft(word, "('"), ")'?!.,:;")
 		if word != "" && !slices.Contains(fillers, word) {
 			stem := words.Stem(word)
-			terms = append(terms, cmp.Or(synonyms[stem], stem))
+			terms = append(terms, stem, cmp.Or(synonyms[stem], stem))
 		}
 	}
 	if len(terms) == 0 {
@@ -89,7 +91,7 @@ func search(in []*section, query string) (hits []hit, total int) {
 			rarity := math.Log1p(float64(len(in)) / float64(sectionsWith[term]))
 			hits[i].score += rarity * h.termScore(term)
 		}
-		hits[i].score *= float64(len(h.terms)) * h.phraseFactor(phrase)
+		hits[i].score *= float64(len(h.terms)) * h.phraseFactor(phrase) * h.passageFactor(terms, phrase) * h.linkFactor()
 	}
 	slices.SortStableFunc(hits, func(a, b hit) int { return cmp.Compare(b.score, a.score) })
 
@@ -137,6 +139,19 @@ func (s *section) phraseFactor(phrase string) float64 {
 	}
 	return 1
 }
+
+// passageFactor favours a section that has the terms in one passage. Terms that are scattered over a
+// long section belong to different statements.
+func (s *section) passageFactor(terms []string, phrase string) float64 {
+	passage, together := fold(s.bestPassage(terms, phrase)), 0.0
+	for _, term := range terms {
+		together += strength(passage, term)
+	}
+	return 1 + together/float64(len(terms))
+}
+
+// linkFactor favours the main section on a subject, which the others link to.
+func (s *section) linkFactor() float64 { return 1 + math.Log1p(float64(s.links))/3 }
 
 // defines reports whether text contains a table row whose first cell is "name" or "--name". The row
 // must follow a newline. In the text of a section, table cells are separated by " · ".

@@ -76,6 +76,32 @@ func TestSearchRanksWholeWordsFirst(t *testing.T) {
 	}
 }
 
+func TestSearchRanksTheMoreRelevantSectionFirst(t *testing.T) {
+	t.Parallel()
+	for _, tt := range []struct{ name, query, worse, better string }{
+		{"terms in one passage", "forge token", "# A\n\nA forge.\n\nA token.", "# B\n\nA token of a forge."},
+		{"a synonym", "delete zips", "# Zips\n\nText.", "# Remove zips\n\nText."},
+		{"a link to the page", "disk", "# Disk\n\n[Text](better.md)", "# Disk\n\nText"},
+		{"a link to the section", "disk", "# Disk\n\n[Text](better.md#disk)", "# Disk\n\nText"},
+		{"a link within the page", "disk", "# Disk\n\nText", "# Disk\n\n[Text](#disk)"},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			all := []*page{
+				{Name: "worse", file: "worse.md", text: tt.worse},
+				{Name: "better", file: "better.md", text: tt.better},
+			}
+			for _, p := range all {
+				p.rendered = func() markdown.Document { return renderPage(all, p) }
+			}
+
+			hits, _ := search(linkedSections(all), tt.query)
+			if len(hits) == 0 || !strings.HasPrefix(hits[0].Link, "better#") {
+				t.Errorf("search(%q) = %v, want the better page first", tt.query, hits)
+			}
+		})
+	}
+}
+
 func TestSearchSkipsSectionsWithoutText(t *testing.T) {
 	t.Parallel()
 	text := "# Disk\n\n## Full\n\nFree the disk.\n"

@@ -1,6 +1,7 @@
 package manual
 
 import (
+	"cmp"
 	"html"
 	"regexp"
 	"strings"
@@ -16,20 +17,39 @@ type section struct {
 
 	passages []string // its paragraphs, list items, table rows and code blocks, without markup
 	folded   string   // the section's titles and text in lower case, for searching
+	links    int      // the number of links in the manual that lead to it
 }
 
 // sections returns the sections of all pages, in the order of the menu.
-var sections = sync.OnceValue(func() (all []*section) {
+var sections = sync.OnceValue(func() []*section {
 	ordered := []*page{pageNamed("")}
 	for _, g := range menu() {
 		ordered = append(ordered, g.Pages...)
 	}
+	return linkedSections(ordered)
+})
 
-	for _, p := range ordered {
-		all = append(all, sectionsOf(p, p.rendered())...)
+// linkedSections splits the pages into sections, and counts the links to each section.
+func linkedSections(pages []*page) (all []*section) {
+	href := regexp.MustCompile(`href="(?:\./([^"#]+))?(#[^"]+)?"`)
+	links := map[string]int{}
+	for _, p := range pages {
+		for _, m := range href.FindAllStringSubmatch(string(p.rendered().HTML), -1) {
+			links[cmp.Or(m[1], p.Name)+m[2]]++
+		}
+	}
+
+	for _, p := range pages {
+		for i, s := range sectionsOf(p, p.rendered()) {
+			s.links = links[s.Link]
+			if i == 0 {
+				s.links += links[p.Name] // links to the page as a whole
+			}
+			all = append(all, s)
+		}
 	}
 	return all
-})
+}
 
 // sectionsOf splits a page into sections. It works on the rendered HTML instead of the Markdown, so
 // that the words and anchors match what the user sees.
