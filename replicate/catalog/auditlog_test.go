@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"reflect"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -68,6 +69,49 @@ func (m *machine) wantValidRows() {
 	if err := m.catalog.View(checkRows); err != nil {
 		m.tb.Errorf("check of the catalog: got %v, want no problem", err)
 	}
+}
+
+func TestAuditSearchFindsThePoliciesThatChangedARule(t *testing.T) {
+	t.Parallel()
+	const (
+		ruleA   = "  - deny: example.com/a\n    versions: v1.0.0\n"
+		editedA = "  - deny: example.com/a\n    versions: v1.1.0\n"
+		ruleB   = "  - {deny: example.com/B}\n"
+	)
+	m := auditMachine(t, auditLevel)
+	m.apply(ClockCommand{1e15})
+	var version int64
+	install := func(rules string) {
+		version++
+		m.apply(PolicyCommand{Version: version, By: "root", Text: "rules:\n" + rules})
+	}
+	want := func(text string, want ...int64) {
+		t.Helper()
+		var got []int64
+		for _, a := range m.searchAudits(AuditFilter{Text: text}) {
+			got = append(got, a.Number)
+			if strings.Contains(a.Reason, "example.com") {
+				t.Errorf("got the reason %q, want the stored one, which names no module", a.Reason)
+			}
+		}
+		if !slices.Equal(got, want) {
+			t.Errorf("search for %q: got the entries %v, want %v", text, got, want)
+		}
+	}
+
+	for _, rules := range []string{ruleA, ruleA + ruleB, ruleB + ruleA, ruleB + editedA, editedA} {
+		install(rules)
+	}
+	want("example.com/a", 1, 4)
+	want("example.com/b", 2, 5)
+	want("example.com/c")
+	want("version 3,", 3)
+
+	for range keptPolicies {
+		install(editedA)
+	}
+	want("example.com/b")
+	want("version 3,", 3)
 }
 
 func TestAuditIndexFindsWhatAScanFinds(t *testing.T) {

@@ -4,12 +4,15 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"fmt"
 	"math"
 	"slices"
 	"strings"
 	"time"
 
 	"go.etcd.io/bbolt"
+
+	"modmirror/mirror/artifact"
 )
 
 // MaxAuditPage is the most entries that one search of the audit log returns.
@@ -21,7 +24,7 @@ type AuditFilter struct {
 	Since, Until  time.Time // bounds of the time; Until is exclusive
 	Actor         string    // an actor or its last words: "ci" matches "token ci"
 	Action        string    // an action or its first words: "token" matches "token add"
-	Text          string    // a part of the actor, action or reason; it has no index
+	Text          string    // a part of the actor, action, reason or changed policy rules; it has no index
 
 	Limit   int  // at most, and by default, MaxAuditPage
 	Forward bool // select the oldest matches, not the newest
@@ -32,7 +35,7 @@ func (f AuditFilter) PageSize() int { return min(cmp.Or(f.Limit, MaxAuditPage), 
 
 // Select returns the page that f selects from a sorted list. It modifies the list.
 func (f AuditFilter) Select(all []Audit) []Audit {
-	all = slices.DeleteFunc(all, func(a Audit) bool { return !f.matches(a) })
+	all = slices.DeleteFunc(all, func(a Audit) bool { return !f.matches(a, "") })
 	n := min(len(all), f.PageSize())
 	if f.Forward {
 		return all[:n]
@@ -40,14 +43,16 @@ func (f AuditFilter) Select(all []Audit) []Audit {
 	return all[len(all)-n:]
 }
 
-func (f AuditFilter) matches(a Audit) bool {
+// matches reports whether f selects a. Text may also be a part of details.
+func (f AuditFilter) matches(a Audit, details string) bool {
 	if !f.hasNumber(a.Number) || !f.overlaps(a.Time, a.Time) || !f.hasAction(a.Action) {
 		return false
 	}
 	if f.Actor != "" && !strings.HasSuffix(lowerASCII(" "+a.Actor), lowerASCII(" "+f.Actor)) {
 		return false
 	}
-	return f.Text == "" || strings.Contains(strings.ToLower(a.Actor+" "+a.Action+" "+a.Reason), strings.ToLower(f.Text))
+	return f.Text == "" ||
+		strings.Contains(strings.ToLower(a.Actor+" "+a.Action+" "+a.Reason+details), strings.ToLower(f.Text))
 }
 
 func (f AuditFilter) hasNumber(n int64) bool { return n > f.After && (f.Before == 0 || n < f.Before) }
@@ -71,7 +76,7 @@ func (tx Tx) searchAudits(ctx context.Context, f AuditFilter) ([]Audit, error) {
 		return f.Select(all), err
 	}
 
-	s := auditSearch{auditLog: auditLog{tx.rows}, filter: f}
+	s := auditSearch{auditLog: auditLog{tx.rows}, policies: tx.retention(), filter: f}
 	s.openLists()
 	if f.Forward {
 		return s.collect(ctx, f.After+1, 1)
@@ -86,8 +91,9 @@ func (tx Tx) searchAudits(ctx context.Context, f AuditFilter) ([]Audit, error) {
 // index rules out, in turns by actor and action, and by time. The number 0 means the end.
 type auditSearch struct {
 	auditLog
-	filter AuditFilter
-	lists  []*numberList // together, they have all entries with the filter's actor and action
+	policies retention
+	filter   AuditFilter
+	lists    []*numberList // together, they have all entries with the filter's actor and action
 }
 
 func (s *auditSearch) list(bucket, prefix []byte) *numberList {
@@ -125,12 +131,53 @@ func (s *auditSearch) collect(ctx context.Context, from, step int64) (page []Aud
 		if err := cmp.Or(err, ctx.Err()); err != nil {
 			return nil, err
 		}
-		if s.filter.matches(a) {
+		details, err := s.policyChanges(a)
+		if err != nil {
+			return nil, err
+		}
+		if s.filter.matches(a, details) {
 			page = append(page, a)
 		}
 		from += step
 	}
 	return page, nil
+}
+
+// policyChanges returns the rules that the policy of entry a added, edited or deleted, if the filter
+// has a text. The entry itself has only the policy's number and hash. The result is empty for other
+// entries, and for a policy that is no longer kept.
+func (s *auditSearch) policyChanges(a Audit) (string, error) {
+	if s.filter.Text == "" || a.Action != ActionPolicyApply {
+		return "", nil
+	}
+	var version int64
+	if _, err := fmt.Sscanf(a.Reason, "version %d,", &version); err != nil {
+		return "", nil // not written by a [PolicyCommand]
+	}
+
+	policy, err := s.policies.policy(version)
+	var previous artifact.Policy
+	if err == nil && version > 1 {
+		previous, err = s.policies.policy(version - 1)
+	}
+	return itemsOnlyIn(policy.Text, previous.Text) + itemsOnlyIn(previous.Text, policy.Text), err
+}
+
+// itemsOnlyIn returns the items of the YAML lists in text that other lacks, each after a newline.
+// Comparing lines instead would miss the module of a rule in which only the versions changed.
+func itemsOnlyIn(text, other string) string {
+	inOther := map[string]bool{}
+	for item := range strings.SplitSeq(other, "- ") {
+		inOther[strings.TrimSpace(item)] = true
+	}
+
+	var only strings.Builder
+	for item := range strings.SplitSeq(text, "- ") {
+		if !inOther[strings.TrimSpace(item)] {
+			only.WriteString("\n" + item)
+		}
+	}
+	return only.String()
 }
 
 // nextListed returns from, or the nearest number beyond it, that is in one of the lists.
