@@ -40,6 +40,22 @@ func TestChartOfANewMirrorBeginsWithItsFirstData(t *testing.T) {
 	}
 }
 
+func TestDashboardMarksTheFiguresAfterACrash(t *testing.T) {
+	for _, crashed := range []bool{false, true} {
+		f := usage.Figures{Period: usage.Day, Crashed: crashed}
+		p := newPage(t, newFake(), func(c *Config) {
+			c.Usage = func(*http.Request, usage.Period) usage.Figures { return f }
+		})
+
+		text := parsed(t, ask(p, "/health")).text
+		for _, mark := range []string{"Requests ≥", "a node crashed"} {
+			if strings.Contains(text, mark) != crashed {
+				t.Errorf("crashed = %v: got %s\nwant %q only after a crash", crashed, text, mark)
+			}
+		}
+	}
+}
+
 func TestDashboardShowsItsFiguresAsText(t *testing.T) {
 	rows := []ledger.Row{{Client: nasty, Module: nasty, Version: nasty, Refused: nasty, Count: 1}}
 	f := usage.Figures{

@@ -31,6 +31,19 @@ func TestOnlyADependentOfTheLatestAllowedVersionIsUpToDate(t *testing.T) {
 	}
 }
 
+func TestFormerDependentNamesItsOwnVersion(t *testing.T) {
+	t.Parallel()
+	n := newNode(t)
+	n.add("a.org/lib@v1.0.0")
+	n.add("a.org/app@v1.0.0", "go.mod", "require a.org/lib v1.0.0")
+	n.add("a.org/app@v1.1.0")
+
+	const want = "its v1.1.0 no longer requires it"
+	if page := n.ask("", "/dependents/a.org/lib").Body.String(); !strings.Contains(page, want) {
+		t.Errorf("want the state %q:\n%s", want, page)
+	}
+}
+
 func TestDependentsAreIncompleteWhileAZipLacksItsGoMod(t *testing.T) {
 	t.Parallel()
 	const url = "/dependents/a.org/lib?"
