@@ -7,12 +7,12 @@ import (
 	"testing"
 )
 
-// Headings of kubernetes.md.
+// Headings of the manual.
 const (
 	maintenance = "Run a command on a stopped node"
-	recovery    = "Recover from a lost quorum"
-	restoreNew  = "Into a new release"
-	restoreOver = "Over existing volumes"
+	recovery    = "Recover a quorum on Kubernetes"
+	restoreNew  = "Restore into a new Helm release"
+	restoreOver = "Restore over existing volumes"
 )
 
 // withStaleValues is an upgrade with the values of the first install.
