@@ -76,7 +76,7 @@ func TestTampered(t *testing.T) {
 // A verified artifact stays when another one of its version is wrong.
 func TestOnePartWrong(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := rig.New(t)
+		g := rig.New(t, rig.NoLookAhead)
 		g.Want(rig.HelloPath+"v1.0.0.info", 200, "")
 		g.Up.Tamper(rig.HelloV, artifact.Mod, func(b []byte) []byte { return append(b, '\n') })
 		g.Want(rig.HelloPath+"v1.0.0.mod", 403, "(go.mod)")
@@ -456,7 +456,7 @@ func TestRepair(t *testing.T) {
 func TestSmallArtifactsMakeNoFile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for k, want := range map[artifact.Kind]int{artifact.Info: 0, artifact.Mod: 0, artifact.Zip: 1} {
-			g := rig.New(t)
+			g := rig.New(t, rig.NoLookAhead)
 			checked := 0
 			g.Step = func(s string) {
 				if s != "check" {
@@ -579,7 +579,7 @@ func TestOneFetch(t *testing.T) {
 // A client's wait is bounded. The fetch goes on within its own budget.
 func TestSlowUpstream(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := rig.New(t, func(c *rig.Setup) { c.ClientWait = 50 * time.Millisecond })
+		g := rig.New(t, rig.NoLookAhead, func(c *rig.Setup) { c.ClientWait = 50 * time.Millisecond })
 		for _, k := range []artifact.Kind{artifact.Info, artifact.Mod, artifact.Zip} {
 			path := rig.HelloPath + "v1.0.0." + k.String()
 			g.Up.Stall(rig.HelloV, k, 3)

@@ -292,7 +292,7 @@ func TestLookAheadDoesNotWaitForCommits(t *testing.T) {
 
 func TestLookAheadRecognizesCommands(t *testing.T) {
 	for _, tt := range []struct{ name, requests, want string }{
-		{"a single info", "a.info", ""},
+		{"a single info", "a.info", "a.mod"},
 		{"a single zip", "a.zip", ""},
 		{"go get", "search a.info", "a.mod a.zip b.mod"},
 		{"go get checks retractions", "search a.info c.info", "a.mod a.zip b.mod c.mod"},
@@ -301,7 +301,7 @@ func TestLookAheadRecognizesCommands(t *testing.T) {
 		{"go build, at the end", "a.zip a.mod b.zip a.info", "b.info b.mod c.mod"},
 	} {
 		rig.RunInBubble(t, tt.name, func(t *testing.T) {
-			g := rig.New(t)
+			g := rig.New(t, rig.SlowRecords)
 			graph(g, "a 1.21: b", "b 1.21: c", "c 1.21:")
 			path := func(file string) string { return "/example.com/" + file[:1] + "/@v/v1.0.0" + file[1:] }
 			for file := range strings.FieldsSeq(tt.requests) {
@@ -310,7 +310,7 @@ func TestLookAheadRecognizesCommands(t *testing.T) {
 				} else {
 					g.Want(path(file), 200, "")
 				}
-				synctest.Wait()
+				time.Sleep(time.Second) // simulated time
 			}
 
 			var got []string

@@ -25,7 +25,7 @@ import (
 // complete, and its SHA-256 and headers never change. HEAD, Range and ETag work.
 func TestArtifacts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := rig.New(t)
+		g := rig.New(t, rig.NoLookAhead)
 		for _, round := range []string{"cold", "warm", "upstream and database down", "restarted"} {
 			switch round {
 			case "upstream and database down":

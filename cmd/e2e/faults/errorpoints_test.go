@@ -17,7 +17,7 @@ import (
 // shutdown. The other nodes continue. After a restart on a healthy disk, the node catches up.
 func TestErrorAtEachPoint(t *testing.T) {
 	t.Parallel()
-	k := &killer{faultSite: newFaultSite(t, 3, 34), met: func(fault.Name) {}}
+	k := newKiller(t, 34, func(fault.Name) {})
 	for _, n := range k.Nodes {
 		n.Env = append(n.Env, "MODMIRROR_FAULTS_LIMITS=trailing-logs=1,snapshot-threshold=3,snapshot-interval=100000000,bulk-least=2")
 	}

@@ -69,11 +69,11 @@ func TestKillAtEachPoint(t *testing.T) {
 		} {
 			t.Run(name, func(t *testing.T) {
 				t.Parallel()
-				k := &killer{faultSite: newFaultSite(t, 3, 31), met: func(p fault.Name) {
+				k := newKiller(t, 31, func(p fault.Name) {
 					met.Lock()
 					defer met.Unlock()
 					met.points[p] = true
-				}}
+				})
 				if name == "catching up" {
 					for _, n := range k.Nodes {
 						n.Env = append(n.Env, "MODMIRROR_FAULTS_LIMITS=trailing-logs=1,snapshot-threshold=3,snapshot-interval=100000000,bulk-least=2")
@@ -99,6 +99,17 @@ type killer struct {
 	*faultSite
 	met       func(fault.Name)
 	failovers []time.Duration // from the death of a leader to the next commit
+}
+
+// newKiller returns three nodes without prefetch. Each requested file then has a commit of its own,
+// so a case can count the hits of its failpoint.
+func newKiller(t *testing.T, seed uint64, met func(fault.Name)) *killer {
+	t.Helper()
+	k := &killer{faultSite: newFaultSite(t, 3, seed), met: met}
+	for _, n := range k.Nodes {
+		n.Env = append(n.Env, "MODMIRROR_NO_LOOK_AHEAD=true")
+	}
+	return k
 }
 
 // failover measures the time until a new version is committed through a node.

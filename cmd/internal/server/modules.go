@@ -152,7 +152,7 @@ func guardConfig(n *Node) guard.Config {
 }
 
 func gateConfig(n *Node) gate.Config {
-	return gate.Config{
+	c := gate.Config{
 		QuickRecord: n.storage.sumDBs.Verify,
 		Prover:      n.replica.Catalog,
 		Sums:        n.role.privateSums,
@@ -161,6 +161,12 @@ func gateConfig(n *Node) gate.Config {
 		CheckSpace:  n.role.checkSpace,
 		Space:       n.disk,
 	}
+
+	// An edge's request for the go.mod would reach its primary beside the primary's own prefetch.
+	if n.role.isPrimary && !n.config.NoLookAhead {
+		c.BeginPrefetch = n.sources.brake.Begin
+	}
+	return c
 }
 
 func fetcherConfig(n *Node) fetch.Config {

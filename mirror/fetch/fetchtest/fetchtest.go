@@ -108,6 +108,12 @@ func Build(c Config) (*Parts, error) {
 	c.setDefaults()
 	isPrivate := func(path string) bool { return c.Private.Classify(path, c.Index).IsPrivate() }
 
+	brake := new(retry.Brake)
+	gateConfig := gate.Config{Prover: c.Proofs, CheckSpace: c.CheckSpace, Step: c.Step}
+	if !c.NoLookAhead {
+		gateConfig.BeginPrefetch = brake.Begin
+	}
+
 	p, err := wiring.Build(wiring.Config{
 		Index: c.Index, Changes: c.Changes, Store: c.Store, Upstream: c.Upstream, Checksums: c.Checksums,
 		Peers: c.Peers, Private: c.Private, OwnSumDB: c.Signer, Limits: c.Limits, Retry: c.Retry,
@@ -125,11 +131,11 @@ func Build(c Config) (*Parts, error) {
 			Shadowed: shadow.NewFinder(shadowCatalog{index: c.Index}, c.Private),
 		},
 		Collector: c.Garbage,
-		Gate:      gate.Config{Prover: c.Proofs, CheckSpace: c.CheckSpace, Step: c.Step},
+		Gate:      gateConfig,
 		Puller:    transfer.Config{Bucket: c.Bucket, Limit: c.PullLimit, Step: c.Step},
 		Fetcher: fetch.Config{
 			AcquireLimit: c.AcquireLimit, PassThrough: c.PassThrough, AsyncCommit: c.AsyncCommit,
-			Starved: c.Starved, Frozen: c.Frozen, Brake: new(retry.Brake),
+			Starved: c.Starved, Frozen: c.Frozen, Brake: brake,
 		},
 		Prefetcher: prefetch.Config{Off: c.NoLookAhead},
 	})

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"time"
 
 	"golang.org/x/mod/module"
 
@@ -30,6 +31,14 @@ func (p Patient) Record(ctx context.Context, m module.Version) (artifact.Record,
 		return artifact.Record{}, fmt.Errorf("%w: %w", err, artifact.ErrUnavailable)
 	}
 	return p.Checksums.Record(ctx, m)
+}
+
+// SlowRecords makes each checksum lookup take a moment, so that the upstream responds first.
+func SlowRecords(c *Setup) {
+	c.Checksums = Patient{Checksums: c.Checksums.(*fetchtest.Checksums), Wait: func(context.Context) error {
+		time.Sleep(time.Millisecond)
+		return nil
+	}}
 }
 
 // Waiting is an empty reader that blocks until its channel is ready.

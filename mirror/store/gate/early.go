@@ -119,6 +119,16 @@ func (e *earlyFetch) upstreamError() error {
 	return e.err
 }
 
+// hasArrived reports whether the whole body is in memory. It does not wait.
+func (e *earlyFetch) hasArrived() bool {
+	select {
+	case <-e.done:
+		return e.err == nil
+	default:
+		return false
+	}
+}
+
 // beginWait begins the step in which the request waits only for the fetch. A fetch that has outlasted
 // the lookup gets the lookup's time too.
 func (e *earlyFetch) beginWait(ctx context.Context) *trace.Span {

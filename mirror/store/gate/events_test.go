@@ -19,7 +19,7 @@ import (
 func TestEventsOfAnIngest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var w rig.Watcher
-		g := rig.New(t, w.Watch)
+		g := rig.New(t, rig.NoLookAhead, w.Watch)
 		for range 2 {
 			for _, ext := range []string{"info", "mod", "zip"} {
 				g.Want("/example.com/hello/@v/v1.0.0."+ext, 200, "")

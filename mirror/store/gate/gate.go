@@ -16,7 +16,8 @@
 // So an artifact is either fully published or absent. A crash needs no recovery, because the next
 // request repeats the missing steps. The hashes are known before a zip is downloaded. An info or
 // go.mod is fetched during step 1 (early.go), and never causes the download of a zip. A zip is
-// committed with the go.mod that it contains (zipmod.go).
+// committed with the go.mod that it contains (zipmod.go), and an info with a prefetched one
+// (companion.go).
 //
 // A private version is not in any public checksum database. Its first ingest fetches go.mod, info
 // and zip together, and computes the record after step 3 (private.go). A single Raft command
@@ -109,6 +110,10 @@ type Config struct {
 	// QuickRecord is like Checksums.Record, but leaves it to Catalog.Publish to make the record's proof
 	// durable. If it is set, Ingest uses it.
 	QuickRecord RecordFunc
+
+	// BeginPrefetch reports whether the upstream may be asked for a file that no client has requested.
+	// The caller must call end in any case. If BeginPrefetch is nil, an info has no companion.
+	BeginPrefetch func() (end func(), ok bool)
 
 	// PassThrough is true if the caller serves the artifact of an [UncommittedError]. Ingest then
 	// returns that error while a slow copy to the peers continues.

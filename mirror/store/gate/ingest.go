@@ -72,6 +72,9 @@ func (g *Gate) ingest(ctx context.Context, current artifact.Manifest, k artifact
 	defer in.endSpread()
 	defer in.unreserve()
 
+	stopCompanion := in.fetchCompanion(ctx, current)
+	defer stopCompanion()
+
 	err := in.fetchWithRecord(ctx, current)
 	if errors.Is(err, errOtherBytes) {
 		in.endSpread()
@@ -93,6 +96,8 @@ func (g *Gate) ingest(ctx context.Context, current artifact.Manifest, k artifact
 		// under a path that is now private.
 		return current, nil, errEntryChanged
 	}
+
+	in.addCompanion(ctx)
 	published, err := in.publish(ctx)
 	if errors.Is(err, artifact.ErrNoQuorum) && !g.config.Private.IsServed(mv.Path) {
 		return current, nil, &UncommittedError{Verified: in.verified(), Err: err}
@@ -106,6 +111,9 @@ func (g *Gate) ingest(ctx context.Context, current artifact.Manifest, k artifact
 		return published, nil, nil
 	}
 	in.reportStored()
+	for _, sibling := range in.siblings {
+		sibling.reportStored()
+	}
 	return published, in.data, nil
 }
 

@@ -51,6 +51,8 @@ type intake struct {
 	syntaxErr error
 	// siblings lists other artifacts of the same version that are published in the same commit.
 	siblings []*intake
+	// companion is the prefetch of the go.mod beside an info, or nil.
+	companion *earlyFetch
 
 	// ref, source and data are set once accept has succeeded.
 	ref      artifact.Ref
