@@ -25,7 +25,8 @@ func clusterFinalizeCommand() *cobra.Command {
 		Long: `If a release has a higher feature level, the cluster keeps its level for 7 days after the last node
 was upgraded, so that you can roll back. Features that need a new data format are off during that
 time. This command turns them on now. Afterwards, a rollback to a release with a lower level needs a
-restore: see docs/upgrade.md#roll-back. Releases with the same level can always replace each other.
+restore: see docs/upgrade.md#roll-back. If the previous release has the same level, you can go back
+to it at any time.
 
 Run it on any one node, or on a single node. It asks for confirmation. The exit code is 0 if nothing
 is left to do, and 1 if a node has not been upgraded yet.`,
