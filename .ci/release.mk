@@ -72,7 +72,7 @@ govulncheck: ## test govulncheck with a mirror, then scan modmirror; VULNDB=URL 
 # The programs stay outside the repository, where go and the tests would walk through their files.
 CLIENTS ?= $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/modmirror-clients
 
-clients: linux ## run the manual's recipes with Gitea, Renovate, mise, Bazel and gopls; micromamba and npm install them in CLIENTS
+clients: linux ## run the manual's recipes with Gitea, Renovate, mise, Bazel, Hugo and gopls; micromamba and npm install them in CLIENTS
 	cmd/e2e/clients/install.sh '$(abspath $(CLIENTS))'
 	CLIENTS='$(abspath $(CLIENTS))' $(GO_TEST) -tags clients -timeout 20m ./cmd/e2e/clients
 

@@ -130,7 +130,7 @@ metrics:
     `fetched`, `failed`, `held` (already stored) and `dropped` (discarded without a fetch).
   modmirror_replicate_conflicts: See [conflicts](troubleshooting.md#a-conflict).
   modmirror_replicate_frozen_databases: See [forks](troubleshooting.md#a-checksum-database-has-forked).
-  modmirror_own_sumdb_state: "`inherited` means that signing is paused [after a restore](checksum-database.md#after-a-restore-or-recovery)."
+  modmirror_own_sumdb_state: "`inherited` means that signing is paused [after a restore](backup-and-recovery.md#resume-the-private-checksum-database)."
   modmirror_blobs_held_leaves: If it equals `modmirror_replicate_leaves`, the node has caught up.
   modmirror_cluster_under_replicated_blobs: >-
     `bound` is `least` or `most`, and `missing_in` is `member` or `zone`.
