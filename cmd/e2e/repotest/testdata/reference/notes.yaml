@@ -9,7 +9,6 @@ defaults:
 
 # Sentences after the help text of a setting.
 settings:
-  listen: It also serves health checks and metrics.
   data-dir: Only one process at a time can use it.
   upstream: >-
     `file:///dir` and `off` work, and `direct` [fetches from git](private-modules.md#public-modules-from-git). A URL may have a password.
@@ -26,12 +25,10 @@ settings:
     signing token (`whsec_…`) works too.
   oidc: See [OIDC](access.md#oidc).
   trusted-proxies: See [load balancers](clients-and-balancers.md#behind-a-balancer).
-  not-found-ttl: A [new git tag](private-modules.md#release-a-version) of a private module is available within 5 s regardless.
   no-look-ahead: Metric names call [prefetch](how-it-works.md#prefetch) *look-ahead*.
   bootstrap-expect: With `0`, the node runs alone, or joins a cluster with `--join`.
   join: "`dns:` uses all addresses of the name."
   advertise: Set it if the detected address is wrong, as it can be with NAT, containers or several networks.
-  on-quorum-loss: "`passthrough` commits them [when the quorum returns](cluster.md#without-a-quorum)."
   peer-cert: It must allow both server and client use.
   pull-limit: "`0` means no limit."
   zone: A node prefers to copy from its own [zone](cluster.md#span-several-datacenters).
@@ -42,7 +39,7 @@ settings:
   wan-limit: >-
     At least `64KiB`, or `0` for no limit. Transfers for a client or a commit are never slowed, but count toward the limit.
     Background copies always get at least a tenth of the limit.
-    Also exempt: the upstream, backups, a scrub on request or after a loss, and the check before an eviction.
+    The upstream, backups, a scrub on request or after a loss, and the check before an eviction are exempt.
   wan-schedule: Without a time zone, the node uses its local time. The windows must not overlap.
   follow: See [followers](remote-sites.md#follow-another-mirror).
   follow-limit: At least `64KiB`, or `0` for no limit. Client requests are not slowed.
@@ -54,7 +51,6 @@ settings:
   low-disk: A percentage also applies to free inodes.
   exit-on-disk-fault: A leader first transfers the leadership.
   scrub-every: See [the scrub](storage.md#scrub).
-  trash-keep: It also applies to removed zips in the trash of a bucket.
   max-size: >-
     See [the size limit](storage.md#limit-the-size). The limit does not count the bucket's `trash/`.
   uncompressed-size: See [faster downloads](clients-and-balancers.md#faster-downloads).
@@ -79,8 +75,6 @@ settings:
     cannot show that an event was lost. `syslog+tls://` trusts the CAs of the system, and sends no client certificate.
   ledger-size: 64 MB hold about a million rows. The rows that a node takes over from removed nodes have the same limit again.
   no-malware-blocks: See [malware](policy.md#malware).
-  malware-recheck: >-
-    With `0`, the node rechecks a module's stored versions only when the upstream refuses a request for that module as malware.
   drain-timeout: A supervisor should wait for `--drain-delay` plus this timeout plus 5 s before it kills the node.
   access-log: See [the access log](monitoring.md#access-log).
   otlp-endpoint: >-
@@ -88,7 +82,7 @@ settings:
     With `env`, it also reads `OTEL_EXPORTER_OTLP_HEADERS`, `_CERTIFICATE`, `_CLIENT_CERTIFICATE`, `_CLIENT_KEY`, `_COMPRESSION` and `_TIMEOUT`, and prefers the variables for `TRACES`.
     `OTEL_SDK_DISABLED=true` or `OTEL_TRACES_EXPORTER=none` then turns the export off.
     See [traces](monitoring.md#tracing-and-telemetry).
-  otlp-header-file: One header a line. If the file becomes invalid, the node keeps the last valid headers.
+  otlp-header-file: If the file becomes invalid, the node keeps the last valid headers.
   max-connections: The node uses at most 3/4 of what `ulimit -n` leaves after 256 files for its store.
   max-connections-per-client: >-
     With IPv6, a /64 counts as one address. Behind a load balancer, set `--trusted-proxies`, or raise this to the value
