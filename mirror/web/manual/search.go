@@ -63,6 +63,15 @@ func parseQuery(query string) (terms []string, phrase string) {
 	return slices.Compact(slices.Sorted(slices.Values(terms))), phrase
 }
 
+// countMeanings returns the number of terms. A word and its synonym count as one.
+func countMeanings(terms []string) int {
+	meanings := map[string]bool{}
+	for _, term := range terms {
+		meanings[cmp.Or(synonyms[term], term)] = true
+	}
+	return len(meanings)
+}
+
 // search returns the best sections that contain at least half of the query's terms, and the total
 // number of such sections. A question seldom has only the manual's words.
 func search(in []*section, query string) (hits []hit, total int) {
@@ -81,7 +90,7 @@ func search(in []*section, query string) (hits []hit, total int) {
 				sectionsWith[term]++
 			}
 		}
-		if len(h.terms) > 0 && 2*len(h.terms) >= len(terms) {
+		if len(h.terms) > 0 && 2*countMeanings(h.terms) >= countMeanings(terms) {
 			hits = append(hits, h)
 		}
 	}

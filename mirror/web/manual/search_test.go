@@ -148,6 +148,8 @@ func TestSearchAnswersQuestions(t *testing.T) {
 		"whitelisting": "policy#allowlist-and-denylist",
 		"prewarm":      "clients-and-balancers#warm-the-mirror",
 		"downgrade":    "upgrade#",
+
+		"blacklist zebras": "policy#allowlist-and-denylist",
 	} {
 		var got []string
 		hits, _ := search(sections(), question)
