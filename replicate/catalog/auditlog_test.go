@@ -110,6 +110,7 @@ func TestAuditSearchFindsThePoliciesThatChangedARule(t *testing.T) {
 	for range keptPolicies {
 		install(editedA)
 	}
+	want("example.com/a")
 	want("example.com/b")
 	want("version 3,", 3)
 }

@@ -145,7 +145,7 @@ func (s *auditSearch) collect(ctx context.Context, from, step int64) (page []Aud
 
 // policyChanges returns the rules that the policy of entry a added, edited or deleted, if the filter
 // has a text. The entry itself has only the policy's number and hash. The result is empty for other
-// entries, and for a policy that is no longer kept.
+// entries, and if the policy or its predecessor is no longer kept.
 func (s *auditSearch) policyChanges(a Audit) (string, error) {
 	if s.filter.Text == "" || a.Action != ActionPolicyApply {
 		return "", nil
@@ -159,6 +159,9 @@ func (s *auditSearch) policyChanges(a Audit) (string, error) {
 	var previous artifact.Policy
 	if err == nil && version > 1 {
 		previous, err = s.policies.policy(version - 1)
+		if previous.Version == 0 {
+			return "", err // all rules would count as added
+		}
 	}
 	return itemsOnlyIn(policy.Text, previous.Text) + itemsOnlyIn(previous.Text, policy.Text), err
 }
