@@ -152,7 +152,13 @@ func guardConfig(n *Node) guard.Config {
 }
 
 func gateConfig(n *Node) gate.Config {
-	c := gate.Config{
+	// An edge's companion would reach its primary beside the primary's own. With a single request slot,
+	// the info would have to wait for its companion.
+	companions := !n.config.NoLookAhead && n.role.isPrimary && n.config.Limits.PerHost > 1
+
+	return gate.Config{
+		Companions:  companions,
+		Brake:       &n.sources.brake,
 		QuickRecord: n.storage.sumDBs.Verify,
 		Prover:      n.replica.Catalog,
 		Sums:        n.role.privateSums,
@@ -161,12 +167,6 @@ func gateConfig(n *Node) gate.Config {
 		CheckSpace:  n.role.checkSpace,
 		Space:       n.disk,
 	}
-
-	// An edge's request for the go.mod would reach its primary beside the primary's own prefetch.
-	if n.role.isPrimary && !n.config.NoLookAhead {
-		c.BeginPrefetch = n.sources.brake.Begin
-	}
-	return c
 }
 
 func fetcherConfig(n *Node) fetch.Config {

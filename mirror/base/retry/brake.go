@@ -47,6 +47,23 @@ func (b *Brake) Begin() (end func(), ok bool) {
 	return b.begin(&b.own)
 }
 
+// IsOn reports whether prefetch is stopped.
+func (b *Brake) IsOn() bool {
+	if b == nil {
+		return false
+	}
+
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return time.Now().Before(b.until)
+}
+
+// NotePrefetch records a prefetch that has just ended.
+func (b *Brake) NotePrefetch() {
+	end, _ := b.Begin()
+	end()
+}
+
 // BeginForPeer records a fetch for another node, which may or may not be a prefetch. Such fetches
 // excuse only the first 429 responses. The caller must call end afterwards.
 func (b *Brake) BeginForPeer() (end func()) {

@@ -59,6 +59,7 @@ type Config struct {
 	Policy   *policy.Enforcer
 
 	Retry        retry.Loop
+	Brake        *retry.Brake
 	Garbage      upkeep.CollectorConfig
 	PullLimit    int64
 	AcquireLimit int64
@@ -80,6 +81,7 @@ type Config struct {
 
 func (c *Config) setDefaults() {
 	c.Log = cmp.Or(c.Log, slog.New(slog.DiscardHandler))
+	c.Brake = cmp.Or(c.Brake, new(retry.Brake))
 	if c.CheckSpace == nil {
 		c.CheckSpace = func(int64) error { return nil }
 	}
@@ -108,12 +110,6 @@ func Build(c Config) (*Parts, error) {
 	c.setDefaults()
 	isPrivate := func(path string) bool { return c.Private.Classify(path, c.Index).IsPrivate() }
 
-	brake := new(retry.Brake)
-	gateConfig := gate.Config{Prover: c.Proofs, CheckSpace: c.CheckSpace, Step: c.Step}
-	if !c.NoLookAhead {
-		gateConfig.BeginPrefetch = brake.Begin
-	}
-
 	p, err := wiring.Build(wiring.Config{
 		Index: c.Index, Changes: c.Changes, Store: c.Store, Upstream: c.Upstream, Checksums: c.Checksums,
 		Peers: c.Peers, Private: c.Private, OwnSumDB: c.Signer, Limits: c.Limits, Retry: c.Retry,
@@ -131,11 +127,13 @@ func Build(c Config) (*Parts, error) {
 			Shadowed: shadow.NewFinder(shadowCatalog{index: c.Index}, c.Private),
 		},
 		Collector: c.Garbage,
-		Gate:      gateConfig,
-		Puller:    transfer.Config{Bucket: c.Bucket, Limit: c.PullLimit, Step: c.Step},
+		Gate: gate.Config{
+			Prover: c.Proofs, CheckSpace: c.CheckSpace, Step: c.Step, Companions: !c.NoLookAhead, Brake: c.Brake,
+		},
+		Puller: transfer.Config{Bucket: c.Bucket, Limit: c.PullLimit, Step: c.Step},
 		Fetcher: fetch.Config{
 			AcquireLimit: c.AcquireLimit, PassThrough: c.PassThrough, AsyncCommit: c.AsyncCommit,
-			Starved: c.Starved, Frozen: c.Frozen, Brake: brake,
+			Starved: c.Starved, Frozen: c.Frozen, Brake: c.Brake,
 		},
 		Prefetcher: prefetch.Config{Off: c.NoLookAhead},
 	})

@@ -7,7 +7,9 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/retry"
 	"modmirror/mirror/mirrortest/rig"
+	"modmirror/mirror/upstream"
 )
 
 const (
@@ -91,5 +93,83 @@ func TestInfoComesAloneWithoutPrefetch(t *testing.T) {
 			t.Fatal(err)
 		}
 		g.WantAsked(helloGoMod, 0)
+	})
+}
+
+func TestModuleGetsOneCompanionAMinute(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := rig.New(t, rig.SlowRecords)
+		wantCompanions := func(version string, want int) {
+			t.Helper()
+			g.Add("example.com/hello@" + version + "\n-- go.mod --\nmodule example.com/hello\n")
+			g.Want(rig.HelloPath+version+".info", 200, "")
+			g.WantAsked(rig.HelloPath+version+".mod", want)
+		}
+
+		wantCompanions("v1.1.0", 1)
+		wantCompanions("v1.2.0", 0)
+		time.Sleep(2 * time.Minute) // simulated time
+		wantCompanions("v1.3.0", 1)
+	})
+}
+
+func TestOneCompanionRunsAtATime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := rig.New(t, rig.SlowRecords)
+		g.Up.Stall(rig.HelloV, artifact.Info, 3)
+		first := make(chan int)
+		go func() { first <- g.Request(helloInfo).Status }()
+		synctest.Wait()
+
+		g.Add("example.com/lib@v1.0.0\n-- go.mod --\n" + rig.PlainMod)
+		g.Want("/example.com/lib/@v/v1.0.0.info", 200, "")
+		g.WantAsked(rig.LibGoMod, 0)
+
+		g.Up.Release()
+		if got := <-first; got != 200 {
+			t.Errorf("the first info has the status %d, want 200", got)
+		}
+	})
+}
+
+// newRateLimitedRig returns a rig whose upstream is the product's client, with retries and a brake.
+func newRateLimitedRig(t *testing.T) *rig.Rig {
+	g := rig.New(t)
+	g.Start(rig.SlowRecords, func(c *rig.Setup) {
+		c.Brake, c.Retry = new(retry.Brake), retry.Loop{Window: retry.DefaultWindow}
+		list, err := upstream.Parse(g.Up.URL(),
+			upstream.Config{Transport: g.Net.Transport, RetryFor: retry.DefaultWindow, Brake: c.Brake})
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(list.Close)
+		c.Upstream = list
+	})
+	return g
+}
+
+func TestCompanionAndRateLimits(t *testing.T) {
+	rig.RunInBubble(t, "it does not excuse the 429 of its own info", func(t *testing.T) {
+		g := newRateLimitedRig(t)
+		g.Up.Status(rig.HelloPath, http.StatusTooManyRequests, "slow down", "Retry-After", "50")
+
+		start := time.Now()
+		g.Want(helloInfo, 503, "")
+		if took := time.Since(start); took >= time.Second {
+			t.Errorf("the 503 took %v, want it at once", took)
+		}
+	})
+
+	rig.RunInBubble(t, "it excuses a later 429, and then stops", func(t *testing.T) {
+		g := newRateLimitedRig(t)
+		g.Want(helloInfo, 200, "")
+
+		g.Up.Status(rig.ZipPath, http.StatusTooManyRequests, "slow down", "Retry-After", "50")
+		time.AfterFunc(100*time.Millisecond, g.Up.Heal)
+		g.Want(rig.ZipPath, 200, "")
+
+		g.Add("example.com/lib@v1.0.0\n-- go.mod --\n" + rig.PlainMod)
+		g.Want("/example.com/lib/@v/v1.0.0.info", 200, "")
+		g.WantAsked(rig.LibGoMod, 0)
 	})
 }

@@ -48,6 +48,7 @@ import (
 	"modmirror/mirror/base/disk"
 	"modmirror/mirror/base/fairshare"
 	"modmirror/mirror/base/lru"
+	"modmirror/mirror/base/retry"
 	"modmirror/mirror/base/task"
 	"modmirror/mirror/store"
 )
@@ -111,9 +112,10 @@ type Config struct {
 	// durable. If it is set, Ingest uses it.
 	QuickRecord RecordFunc
 
-	// BeginPrefetch reports whether the upstream may be asked for a file that no client has requested.
-	// The caller must call end in any case. If BeginPrefetch is nil, an info has no companion.
-	BeginPrefetch func() (end func(), ok bool)
+	// Companions is true if a go.mod may be prefetched beside its info; see companion.go.
+	Companions bool
+	// Brake stops that prefetch while the upstream limits the rate of requests. It may be nil.
+	Brake *retry.Brake
 
 	// PassThrough is true if the caller serves the artifact of an [UncommittedError]. Ingest then
 	// returns that error while a slow copy to the peers continues.
@@ -181,6 +183,9 @@ type Gate struct {
 	partials     *partials
 	forgeries    forgeryCache
 	unrecorded   lru.Cache[module.Version, bool] // versions whose record did not arrive in time
+
+	companionSlot task.Semaphore
+	accompanied   lru.Cache[string, bool] // modules that have recently had a companion
 }
 
 // New returns a Gate.
@@ -191,6 +196,7 @@ func New(c Config) (*Gate, error) {
 
 	g := &Gate{config: c, log: c.Log, admitSlots: make(task.Semaphore, c.Admissions), partials: newPartials(c.Store)}
 	g.unrecorded = lru.New[module.Version, bool](unrecordedBytes)
+	g.companionSlot, g.accompanied = make(task.Semaphore, 1), lru.New[string, bool](accompaniedBytes)
 	if err := g.registerMetrics(c.Metrics); err != nil {
 		return nil, fmt.Errorf("gate: %w", err)
 	}
