@@ -128,7 +128,7 @@ func (s *coldSite) waitReady() {
 	var warming sync.WaitGroup
 	for _, n := range s.Nodes {
 		path := "/" + strings.Replace(s.origin.release("example.com"), "@", "/@v/", 1) + ".zip"
-		warming.Go(func() { report(s.T, getAll(s.T.Context(), n.URL, []string{path})) })
+		warming.Go(func() { report(s.T, getAsOtherClient(n.URL+path)) })
 		s.targets = append(s.targets, n.Listen)
 	}
 	warming.Wait()
@@ -147,6 +147,23 @@ func (s *coldSite) waitReady() {
 			r.Out.URL.Scheme, r.Out.URL.Host = "http", s.targets[int(turn.Add(1))%len(s.targets)]
 		},
 	})
+}
+
+// getAsOtherClient requests a URL from an address that the go command does not use. Otherwise the nodes
+// would take the go command for a client that spreads its requests, and all three would prefetch for it.
+func getAsOtherClient(url string) error {
+	dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 99)}}
+	client := http.Client{Transport: &http.Transport{DialContext: dialer.DialContext, DisableKeepAlives: true}}
+	resp, err := client.Get(url)
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+
+	if resp.StatusCode != http.StatusOK {
+		return fmt.Errorf("%s: %s", url, resp.Status)
+	}
+	return nil
 }
 
 // runGo runs the go command with an empty module cache, in a directory with the given files.
