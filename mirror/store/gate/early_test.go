@@ -69,7 +69,7 @@ func TestEarlyPassesTheGate(t *testing.T) {
 func TestEarlyBroken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tries := 0
-		g := rig.New(t, func(c *rig.Setup) {
+		g := rig.New(t, rig.NoLookAhead, func(c *rig.Setup) {
 			up := c.Upstream
 			c.Upstream = rig.Source{Upstream: up, OnFetch: func(ctx context.Context, m module.Version, k artifact.Kind, accept func(io.Reader, int64, string) error) error {
 				if tries++; tries == 1 {
