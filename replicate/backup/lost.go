@@ -263,7 +263,7 @@ func (r RestoreReport) printLost(w io.Writer) {
 		case v.Changed:
 			what = "the restored data has other content for this private version, so publish a new one"
 		case v.Uploaded:
-			what = "lost upload, which must be published again"
+			what = "lost upload, which must be imported or published again"
 		}
 		fmt.Fprintf(w, "! %s: %s\n", what, printable.Line(v.Module+"@"+v.Version+" "+v.Sum))
 	}

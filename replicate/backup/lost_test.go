@@ -19,7 +19,7 @@ const (
 	firstText = "package p // Monday\n"
 	otherText = "package p // Tuesday\n"
 
-	namesUpload  = "! lost upload, which must be published again: corp.example.com/p@v1.1.0 h1:"
+	namesUpload  = "! lost upload, which must be imported or published again: corp.example.com/p@v1.1.0 h1:"
 	namesFetched = "if its source has it: corp.example.com/p@v1.2.0 h1:"
 	notChecked   = "not checked: the uploads and other private versions of "
 )

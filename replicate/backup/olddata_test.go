@@ -113,7 +113,8 @@ func TestRestoreRepeatsRestrictionsOfOldData(t *testing.T) {
 	t.Run("not if the catalog is damaged", func(t *testing.T) {
 		m := newRestrictedMirror(t)
 		must(t, os.WriteFile(catalog.Path(m.s.dir), []byte("damaged"), 0o600))
-		m.says(m.replace, "cannot be read completely: its catalog", "valid again: token leaked")
+		m.says(m.replace, "cannot be read completely: its catalog", "valid again: token leaked",
+			"repeat the removals and policy changes")
 		m.wantRestrictions(false)
 	})
 

@@ -132,5 +132,6 @@ func (r RestoreReport) printTokens(w io.Writer) {
 	if len(r.Tokens) > 0 {
 		fmt.Fprintln(w, "when the mirror runs, repeat the revocations made since the backup: "+
 			"modmirror token revoke NAME, or --person NAME")
+		fmt.Fprintln(w, "also repeat the removals and policy changes made since the backup")
 	}
 }
