@@ -130,7 +130,8 @@ func (s *Server) List(r api.Request, q api.RequestQuery) (api.RequestList, error
 
 // notes says what the list cannot see, and explains the steps that depend on its place.
 func (s *Server) notes(list api.RequestList, rows []row, started time.Time) (all []string) {
-	if slices.ContainsFunc(list.Steps, func(s api.RequestStep) bool { return s.Step == trace.Balancer }) {
+	// The moments between two listed tries are also at the balancer, but need no explanation.
+	if slices.ContainsFunc(list.Steps, func(s api.RequestStep) bool { return s.Step == trace.Balancer && s.Seconds >= 1 }) {
 		all = append(all, "balancer is the time before a node began to serve a request, such as a try at a frozen or "+
 			"unreachable node; if every request has the same, compare the clocks of the load balancer and the nodes")
 	}

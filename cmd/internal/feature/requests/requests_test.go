@@ -64,6 +64,20 @@ func TestBalancerGetsOnlyTheTimeThatNoTryExplains(t *testing.T) {
 	}
 }
 
+func TestNoteExplainsOnlyARealWaitAtTheBalancer(t *testing.T) {
+	for between, want := range map[time.Duration]bool{200 * time.Millisecond: false, 5 * time.Second: true} {
+		rows := joinTries([]row{
+			try("n1", abandoned, step(trace.Retry, 35)),
+			try("n2", served, trace.Step{Kind: trace.Balancer, Took: 35*time.Second + between}),
+		})
+
+		notes := new(Server).notes(newList(api.RequestFilter{}, rows), rows, time.Time{})
+		if got := len(notes) > 0; got != want {
+			t.Errorf("%v between the tries: notes = %q", between, notes)
+		}
+	}
+}
+
 func TestTotalsNameTheClientsThatWaitedOrRequestedMost(t *testing.T) {
 	var rows []row
 	add := func(client string, n int, seconds time.Duration) {
