@@ -9,6 +9,7 @@ import (
 
 	"modmirror/cmd/e2e/harness"
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/report/problem"
 	"modmirror/mirror/web/usage"
 )
 
@@ -98,6 +99,9 @@ func TestProblemsOnThePageNameNoPrivateSource(t *testing.T) {
 
 		// Only the module's owner has the failure in its list of events.
 		for _, n := range z.nodes {
+			z.awaits(n.name+" has heard of the failure", func() bool {
+				return n.serving().n.cluster.Observer.View(z.t.Context()).Found.Has(problem.PrivateSource)
+			})
 			z.figuresAt(n, usage.AllModules)
 			page := visitor{t: z.t, node: n}.want(200, "GET /health", "", "a source of private modules is unreachable or rejecting")
 			if strings.Contains(page, "corp.example") || strings.Contains(page, simUpstream) {
