@@ -76,9 +76,13 @@ func TestWrongTagsAreTakenBackAtAnEdge(t *testing.T) {
 
 		// No client has made the edge ask, so only its briefing can tell it.
 		o.WaitStatus(edge, "/cached-only"+util+"@latest", http.StatusNotFound)
-		if list := o.WantStatus(edge, util+"@v/list", http.StatusOK); list != "" {
-			o.T.Errorf("list = %q, want an empty one", list)
-		}
+
+		// The edge and its primary each keep the earlier list for --list-ttl.
+		var list string
+		o.WaitFor("an empty list", func() bool {
+			list = o.WantStatus(edge, util+"@v/list", http.StatusOK)
+			return list == ""
+		}, func() string { return fmt.Sprintf("got %q", list) })
 		o.WantStatus(edge, util+"@v/v0.1.0.zip", http.StatusOK)
 	})
 
