@@ -51,12 +51,12 @@ func TestSignOutEndsEverySessionOfTheBrowser(t *testing.T) {
 
 	c.expect(email, "shop")
 	b.open(c.url + "/account")
+	b.waitFor("window.isBeforeRefresh = true") // the sign-in returns to a page with the same text
 	b.click("refresh your permissions")
-	poll.WaitFor(t, "a third session", func() bool { return *c.cookie.Load() != second })
-	b.open(c.url + "/account")
+	b.waitFor(`!window.isBeforeRefresh && document.body.innerText.includes("Your account")`)
 	third := *c.cookie.Load()
-	if first == second {
-		t.Fatal("the approval has not replaced the cookie")
+	if first == second || second == third {
+		t.Fatal("the approval or the refresh has not replaced the cookie")
 	}
 
 	b.click("Sign out")
