@@ -12,6 +12,7 @@ import (
 
 	"filippo.io/age"
 	"golang.org/x/mod/module"
+	"golang.org/x/mod/semver"
 
 	"modmirror/cmd/e2e/harness"
 	"modmirror/mirror/artifact"
@@ -21,11 +22,11 @@ var storedBundles = storedKind{
 	name:   "bundles",
 	exists: fromLevel(levelOfBuckets),
 	record: recordBundles,
-	checks: map[string]storedCheck{"import": checkBundles},
+	checks: map[string]storedCheck{"import": checkBundles, "no rules": checkBundleWithoutRules},
 }
 
 // A mirror of this tree imports the bundles of a release: a signed one with a private module and
-// rules, and the next one, which is split and encrypted.
+// rules, the next one, which is split and encrypted, and one with removals but no rules.
 func TestBundlesOfRelease(t *testing.T) {
 	t.Parallel()
 	storedBundles.testAllReleases(t)
@@ -44,6 +45,7 @@ func recordBundles(s *storedSite) {
 	s.Write("exporter.key", s.old.MustRun("signing-key", "--data-dir", s.Data))
 	s.old.MustRun("export", "first.tar", modules.public.String(), modules.private.String(),
 		"--with-private", harness.CompanyHost, "--with-rules", "--data-dir", s.Data)
+	s.old.MustRun("export", "plain.tar", modules.public.String(), "--data-dir", s.Data)
 
 	// Random bytes do not compress, so each zip fills one part with any Go release.
 	noise := make([]byte, 24_000)
@@ -79,4 +81,15 @@ func checkBundles(s *storedSite) {
 		"--identity", s.file("identity")), "2 imported")
 	_, err := s.Download(inner.URL, "module app\nrequire example.com/one v1.0.0\nrequire example.com/two v1.0.0\n")
 	s.must(err)
+}
+
+func checkBundleWithoutRules(s *storedSite) {
+	if semver.Compare("v"+s.release.Number, "v0.11.0") < 0 {
+		return // only a bundle with rules has removals
+	}
+
+	g := airGap{s.Company}
+	inner, importBundle := g.startOffline("inner")
+	s.WantContains(importBundle(exitOK, s.file("plain.tar"), g.keyFlag()), "1 imported")
+	s.WantResponse(inner, zipAt(ruledModulesOf(s.Company).removed), http.StatusForbidden, "licence")
 }
