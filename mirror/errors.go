@@ -225,7 +225,7 @@ func (m *Mirror) writeError(w http.ResponseWriter, r *http.Request, id string, e
 	case status == http.StatusMethodNotAllowed:
 		w.Header().Set("Allow", "GET, HEAD")
 	case status == http.StatusForbidden && !errors.As(err, new(*guard.AccessError)) && !errors.Is(err, guard.ErrPrivate):
-		err = artifact.ErrContentRefused // so that a follower does not blame its token
+		err = contentRefusal(err) // so that a follower does not blame its token
 	case status == http.StatusUnauthorized:
 		w.Header().Set("WWW-Authenticate", `Basic realm="modmirror", charset="UTF-8"`)
 	case status >= http.StatusBadGateway, status == http.StatusTooManyRequests:
@@ -234,4 +234,12 @@ func (m *Mirror) writeError(w http.ResponseWriter, r *http.Request, id string, e
 
 	w.Header().Set(artifact.CodeHeader, artifact.CodesOf(err))
 	a.write(w, r, status)
+}
+
+// contentRefusal returns the error whose codes describe the refusal of a module, version or query.
+func contentRefusal(err error) error {
+	if guard.IsRemoval(err) {
+		return artifact.ErrRemoved
+	}
+	return artifact.ErrContentRefused
 }

@@ -62,11 +62,6 @@ func (g *Guard) ModuleAs(ctx context.Context, path string, alias Alias) (m Modul
 	if m.blocked, err = g.blocksOf(ctx, m.rulePath); err != nil {
 		return m, err
 	}
-	// Malware blocks are about public modules, and do not apply to a private one with the same
-	// path.
-	if len(m.blocked) > 0 && g.config.Private.IsConfigured(m.rulePath) {
-		m.blocked = nil
-	}
 
 	if m.shadowed, err = g.config.Shadowed.Refused(ctx, path); err != nil {
 		return m, err
@@ -226,6 +221,9 @@ func (m Module) usesAlias() bool { return m.rulePath != m.path }
 
 func (m Module) blockRefusal(b *Block, version string) *artifact.PolicyError {
 	e := &artifact.PolicyError{Module: m.At(version), Rule: policy.BlockRule, Reason: b.Reason, Since: b.Since}
+	if b.Removed {
+		e.Rule = policy.RemovalRule
+	}
 	if m.rules != nil {
 		e.Policy = m.guard.config.Policy.Version()
 		e.Contact = m.rules.Contact()

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"sync/atomic"
 	"time"
 
@@ -12,6 +13,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/artifact/names"
 	"modmirror/mirror/auth/private"
+	"modmirror/mirror/guard/policy"
 )
 
 // Removals is the part of the catalog that lists the versions that operators have removed.
@@ -22,11 +24,21 @@ type Removals interface {
 	Removals(ctx context.Context) ([]artifact.Removal, error)
 }
 
-// A Block records that the upstream has flagged a version as malware.
+// A Block records that the upstream has flagged a version as malware, or is a mirror that has
+// removed it.
 type Block struct {
-	Module module.Version // an empty Version blocks the whole module
-	Reason string
-	Since  time.Time
+	Module  module.Version // an empty Version blocks the whole module
+	Reason  string
+	Since   time.Time
+	Removed bool
+}
+
+// IsRemoval reports whether err refuses a version that this mirror or its upstream has removed.
+func IsRemoval(err error) bool {
+	if e, ok := errors.AsType[*artifact.PolicyError](err); ok {
+		return e.Rule == policy.RemovalRule
+	}
+	return errors.As(err, new(*artifact.RemovedError)) || errors.Is(err, artifact.ErrRemoved)
 }
 
 // Blocks is the part of the catalog that lists the versions that the upstream has flagged as
@@ -135,18 +147,37 @@ func WithTwins(entries *private.List, removals []artifact.Removal) (all []artifa
 	return append(all, removals...)
 }
 
-// blocksOf returns the malware blocks of a module, keyed by version or by allVersions.
+// blocksOf returns the blocks of a module, keyed by version or by allVersions.
 func (g *Guard) blocksOf(ctx context.Context, path string) (map[string]*Block, error) {
 	list := g.config.Blocks
 	if list == nil {
 		return nil, nil
 	}
 
-	return g.blocked.get(list.Epoch(), path, "blocked", func(t *pathTable[*Block]) error {
+	blocks, err := g.blocked.get(list.Epoch(), path, "blocked", func(t *pathTable[*Block]) error {
 		all, err := list.Blocks(ctx)
 		for _, b := range all {
-			t.add(b.Module, &b)
+			key := names.Key(b.Module)
+			if !b.Removed || t.rows[key.Path][key.Version] == nil { // malware is the more important reason
+				t.add(b.Module, &b)
+			}
 		}
 		return err
 	})
+	if err != nil {
+		return nil, err
+	}
+
+	// A malware block is about a public module, and does not apply to a private one with its path.
+	// The block of a removal would reveal that an unlisted module exists.
+	switch {
+	case len(blocks) == 0:
+	case g.config.Private.IsConfigured(path):
+		blocks = maps.Clone(blocks)
+		maps.DeleteFunc(blocks, func(_ string, b *Block) bool { return !b.Removed })
+	case g.config.Catalog.IsUnlisted(path):
+		blocks = maps.Clone(blocks)
+		maps.DeleteFunc(blocks, func(_ string, b *Block) bool { return b.Removed })
+	}
+	return blocks, nil
 }

@@ -141,7 +141,7 @@ func (c *Reader) Blocks() Blocks { return Blocks{c} }
 // counter as [Retention.Epoch].
 func (b Blocks) Epoch() uint64 { return b.reader.Retention().Epoch() }
 
-// All returns the malware blocks, sorted by module path and version.
+// All returns the blocks, sorted by module path and version. See [artifact.BlockOfRow].
 func (b Blocks) All(ctx context.Context) ([]artifact.Block, error) {
 	return collect(walk(ctx, b.reader, bucketBlocks, func(tx Tx, k, v []byte) (artifact.Block, bool, error) {
 		block, err := parseBlock(k, v)
@@ -152,20 +152,21 @@ func (b Blocks) All(ctx context.Context) ([]artifact.Block, error) {
 	}))
 }
 
-// Fetched iterates over the public versions that clients may have downloaded, that is, those whose
-// zip is or once was stored. If path is not empty, it covers only that module.
+// Fetched iterates over the versions that clients may have downloaded, that is, those whose zip
+// is or once was stored. If path is not empty, it covers only that module.
 func (b Blocks) Fetched(ctx context.Context, path string) iter.Seq2[artifact.Fetched, error] {
 	parse := func(tx Tx, k, v []byte) (artifact.Fetched, bool, error) {
 		row, err := parseManifestRow(v)
 		if err != nil {
 			return artifact.Fetched{}, false, damaged(err, "catalog row %q", k)
 		}
-		if row.Record.IsOwn() || !(blocks{tx}).hadZip(k, row) {
+		if !(blocks{tx}).hadZip(k, row) {
 			return artifact.Fetched{}, false, nil
 		}
 
 		l, err := tx.leaf(row.seq)
-		return artifact.Fetched{Module: row.Module, Changed: time.UnixMicro(l.unixMicro())}, true, err
+		changed := time.UnixMicro(l.unixMicro())
+		return artifact.Fetched{Module: row.Module, Changed: changed, Private: row.Record.IsOwn()}, true, err
 	}
 
 	if path != "" {

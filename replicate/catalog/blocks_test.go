@@ -84,12 +84,16 @@ func TestFetchedVersions(t *testing.T) {
 	m.want(nil, PublishCommand{m.p}, LoggedCommand{private})
 	m.want(nil, m.dropOf(m.mv))
 	for path, want := range map[string][]module.Version{
-		"": {m.mv}, m.mv.Path: {m.mv}, "example.com": nil, "a.example.com/m": nil, "corp.example.com/p": nil,
+		"": {private.Manifest.Module, m.mv}, m.mv.Path: {m.mv}, "corp.example.com/p": {private.Manifest.Module},
+		"example.com": nil, "a.example.com/m": nil,
 	} {
 		var got []module.Version
 		for f, err := range m.catalog.Blocks().Fetched(t.Context(), path) {
 			if err != nil {
 				t.Fatal(err)
+			}
+			if want := f.Module != m.mv; f.Private != want {
+				t.Errorf("%s: Private = %v, want %v", f.Module, f.Private, want)
 			}
 			got = append(got, f.Module)
 		}

@@ -126,7 +126,7 @@ func (c Changes) Summary(versions int) string {
 
 	count(len(c.Revoked), "revocation")
 	count(len(c.Removed), "removal")
-	count(len(c.Blocked), "malware block")
+	count(len(c.Blocked), "block")
 	if c.Policy > 0 {
 		parts = append(parts, "a newer policy")
 	}

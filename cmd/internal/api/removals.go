@@ -118,7 +118,7 @@ const (
 	Suspect = "suspect"
 )
 
-// Block is a version that the upstream has blocked as malware.
+// Block is a version that the upstream has blocked as malware, or removed.
 type Block struct {
 	Module  string    `json:"module"`
 	Version string    `json:"version"`

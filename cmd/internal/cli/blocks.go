@@ -19,15 +19,17 @@ func blocksCommand() *cobra.Command {
 	var req api.BlocksRequest
 	cmd := &cobra.Command{
 		Use:   "blocks",
-		Short: "List the versions that the upstream has blocked as malware",
-		Long: `Blocks lists the versions that the upstream reports as malicious. Their states are:
+		Short: "List the versions that the upstream has blocked as malware, or removed",
+		Long: `Blocks lists the versions that the upstream reports as malicious, and the stored ones that an
+upstream mirror has removed. Their states are:
 
   blocked  all nodes refuse the version
   pending  only this node refuses it, until there is a quorum
   suspect  it is still served, because too many modules were blocked at once
 
 A block ends when its upstream serves the version again. To serve the version before that, add a
-waiver with "rule: upstream-block" to the policy. modmirror affected lists the clients that have it.`,
+waiver with "rule: upstream-block" to the policy. modmirror affected lists the clients that have
+malware.`,
 		Example: `  modmirror blocks
   modmirror blocks --recheck example.com/m
   modmirror blocks --confirm`,

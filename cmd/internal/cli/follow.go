@@ -25,7 +25,8 @@ func followCommand(build config.Build) *cobra.Command {
 It reads that mirror's /index and verifies every file against the checksum database. It takes the
 flags of serve. URL is the default of --upstream.
 
-It does not enforce that mirror's policy, removals and tokens. See modmirror edge --keep-all.
+It blocks the versions that the other mirror has removed. It does not enforce that mirror's policy
+and tokens; for those, see modmirror edge --keep-all.
 
 After a restart, it continues where it stopped. Versions that fail are retried later, and modmirror
 status shows them.

@@ -102,7 +102,7 @@ func printUndone(w io.Writer, c history.Changes) {
 
 	list("the revocation of the token of", c.Revoked...)
 	list("the removal of", c.Removed...)
-	list("the malware block of", c.Blocked...)
+	list("the block of", c.Blocked...)
 	if c.Policy > 0 {
 		list("policy", fmt.Sprint(c.Policy))
 	}

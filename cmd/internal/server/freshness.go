@@ -47,8 +47,9 @@ func (b currentBlocks) Epoch() uint64 { return b.stored.Epoch() + b.histories.Ep
 
 func (b currentBlocks) Blocks(ctx context.Context) ([]guard.Block, error) {
 	all, err := b.stored.Blocks(ctx)
-	for _, block := range b.histories.Verdict().Refuse.Blocks {
-		all = append(all, guard.Block{Module: block.Module, Reason: block.Reason, Since: block.Time})
+	for _, row := range b.histories.Verdict().Refuse.Blocks {
+		block := artifact.BlockOfRow(row)
+		all = append(all, guard.Block{Module: block.Module, Reason: block.Reason, Since: block.Time, Removed: block.Removed})
 	}
 	return all, err
 }

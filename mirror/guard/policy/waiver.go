@@ -58,6 +58,10 @@ var exactKeySyntax = regexp.MustCompile(`^(deny|advisory) .*#[0-9a-f]{8}$`)
 // malware. A waiver can use this name to override such a refusal.
 const BlockRule = "upstream-block"
 
+// RemovalRule is reported in place of [BlockRule] if an upstream mirror has removed the version. The
+// same waiver overrides it.
+const RemovalRule = BlockRule + " (removal)"
+
 // WaivesBlock reports whether a waiver allows mv even though the upstream flagged it as malware.
 // For the meaning of requested, see [Policy.DecideFor].
 func (p *Policy) WaivesBlock(mv module.Version, requested string, now time.Time) bool {

@@ -114,8 +114,8 @@ func (s *Blocks) recheck(ctx context.Context, text string) (int, error) {
 
 	checked, err := s.checker.CheckNow(ctx, m)
 	if err == nil && checked == 0 {
-		err = artifact.Rejected("%s is neither blocked nor stored as a public version; check its spelling, including capitals",
-			m)
+		err = artifact.Rejected("%s is neither blocked nor stored as a public version or a followed private one; "+
+			"check its spelling, including capitals", m)
 	}
 	return checked, err
 }

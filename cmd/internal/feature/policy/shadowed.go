@@ -99,7 +99,7 @@ func (s *Blocks) decide(ctx context.Context, q api.Decision, all []shadow.Versio
 // must not be adopted as the company's own code (see [api.Decision]). It would then count as
 // private, and since blocks do not apply to private modules, the mirror would serve it again.
 func (s *Blocks) checkNotBlocked(ctx context.Context, versions []shadow.Version) error {
-	blocks, err := s.All(ctx)
+	blocks, err := s.Malware(ctx)
 	for _, b := range blocks {
 		if slices.ContainsFunc(versions, func(v shadow.Version) bool { return v.Module == b.Module }) {
 			return artifact.Rejected("nothing was adopted: the upstream has blocked %s as malware; disown it first",
