@@ -108,6 +108,16 @@ func isSelf(u *url.URL, self []string) (string, bool) {
 	return "", false
 }
 
+func port(u *url.URL) string {
+	switch {
+	case u.Port() != "":
+		return u.Port()
+	case u.Scheme == "https":
+		return "443"
+	}
+	return "80"
+}
+
 // sameHost reports whether connecting to host would reach a listener bound to the listen address.
 func sameHost(host, listen string) bool {
 	host, listen = strings.ToLower(host), strings.ToLower(listen)

@@ -45,7 +45,7 @@ type httpSource struct {
 func newHTTPSource(u *url.URL, c Config, n *network) *httpSource {
 	base := *u
 	base.User = nil
-	s := &httpSource{base: &base, config: c, network: n, slots: n.slotsOf(origin(u), c.MaxPerHost)}
+	s := &httpSource{base: &base, config: c, network: n, slots: n.slotsOf(egress.Origin(u), c.MaxPerHost)}
 	s.backoff, s.statusError = new(credential.Backoff), statusError
 	s.moduleHealth = retry.NewHost(c.RetryFor, s.probe)
 	s.sumdbHealth = retry.NewHost(c.RetryFor, s.probe)
@@ -296,7 +296,7 @@ func (b chunkedBody) Read(p []byte) (int, error) {
 func (s *httpSource) responseError(requestURL string, resp *http.Response, body io.Reader,
 	login credential.Login) error {
 	e := s.statusError(s.String(), requestURL, resp, body, login)
-	e.otherHost = resp.Request != nil && origin(resp.Request.URL) != origin(s.base)
+	e.otherHost = resp.Request != nil && egress.Origin(resp.Request.URL) != egress.Origin(s.base)
 
 	if errors.Is(e, errNotCentre) {
 		// Another server answered in place of the central mirror. It is probably a load balancer
@@ -309,8 +309,8 @@ func (s *httpSource) responseError(requestURL string, resp *http.Response, body 
 // requestError classifies the error of a request that got no final response. requestURL is
 // the original URL.
 func (s *httpSource) requestError(ctx context.Context, requestURL string, err error) error {
-	if r, ok := errors.AsType[*redirectError](err); ok {
-		return &Error{Source: s.String(), URL: requestURL, Status: r.status, Err: r.err}
+	if r, ok := errors.AsType[*egress.RedirectError](err); ok {
+		return &Error{Source: s.String(), URL: requestURL, Status: r.Status, Err: r.Err}
 	}
 	if s.isFiltered(err) {
 		return &Error{Source: s.String(), URL: requestURL, Status: http.StatusForbidden, Err: err}

@@ -161,7 +161,7 @@ func TestRedirects(t *testing.T) {
 		home.Reset()
 		_, err := fetch(t, l, m, artifact.Mod)
 		checkMatches(t, name, err, "malformed")
-		if n := len(home.Requests()); name == "a loop" && n != 1+maxRedirects || name != "a loop" && n != 1 {
+		if n := len(home.Requests()); name == "a loop" && n != 1+egress.MaxRedirects || name != "a loop" && n != 1 {
 			t.Errorf("%s: %d requests", name, n)
 		}
 		if e := (*Error)(nil); !errors.As(err, &e) || e.Status != http.StatusFound || e.Source != home.URL() {

@@ -13,6 +13,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/credential"
+	"modmirror/mirror/base/egress"
 	"modmirror/mirror/base/fairshare"
 )
 
@@ -65,7 +66,7 @@ func (p *Private) CheckOldRedirect(ctx context.Context, path string) error {
 	unknown := module.Version{Path: path, Version: module.ZeroPseudoVersion(module.PathMajorPrefix(pathMajor))}
 
 	err := p.old.Fetch(ctx, unknown, artifact.Zip, nil, func(io.Reader, int64, string) error { return nil })
-	if e, ok := errors.AsType[*Error](err); ok && isRedirect(e.Status) {
+	if e, ok := errors.AsType[*Error](err); ok && egress.IsRedirect(e.Status) {
 		return err
 	}
 	return nil

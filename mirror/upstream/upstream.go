@@ -94,10 +94,7 @@ type Config struct {
 	Self []string
 }
 
-const (
-	maxList      = 2 << 20 // the size limit for /@v/list; the largest known lists are about 100 KiB
-	maxRedirects = 5
-)
+const maxList = 2 << 20 // the size limit for /@v/list; the largest known lists are about 100 KiB
 
 func (c Config) withDefaults() Config {
 	c.UserAgent = cmp.Or(c.UserAgent, "modmirror")

@@ -14,9 +14,6 @@ import (
 	"modmirror/mirror/base/retry"
 )
 
-// redirects is the set of HTTP statuses that redirect.
-var redirects = map[int]bool{301: true, 302: true, 303: true, 307: true, 308: true}
-
 // diagnose finds out why git ls-remote failed. Git's messages vary between versions, so diagnose
 // repeats git's first HTTP request (git-scm.com/docs/http-protocol) and inspects the response.
 //
@@ -59,7 +56,7 @@ func (r *remote) diagnoseHTTP(ctx context.Context, used credential.Login, unavai
 	// The host has responded, so all further errors are wrapped in answeredError.
 	status := retry.StatusOf(resp)
 	switch {
-	case redirects[status]:
+	case egress.IsRedirect(status):
 		location, err := resp.Location()
 		if err != nil {
 			return "", answeredError{unavailableErr}
@@ -101,7 +98,7 @@ func (r *remote) statusError(status int, header http.Header, reason string) erro
 // must lead to a git repository on the same host.
 func (r *remote) redirectTarget(to *url.URL) (string, error) {
 	base, isGit := strings.CutSuffix(to.String(), infoRefsPath)
-	if originOf(to) != r.origin || to.User != nil || !isGit {
+	if egress.Origin(to) != r.origin || to.User != nil || !isGit {
 		return "", fmt.Errorf("%s redirects to %s://%s, which is not a git repository on the same host: %w",
 			r.name, to.Scheme, to.Host, artifact.ErrUnavailable)
 	}
@@ -110,11 +107,4 @@ func (r *remote) redirectTarget(to *url.URL) (string, error) {
 			r.name, artifact.ErrUnavailable)
 	}
 	return base, nil
-}
-
-func originOf(u *url.URL) string {
-	if u.Host == "" {
-		return ""
-	}
-	return u.Scheme + "://" + strings.ToLower(u.Host)
 }

@@ -99,7 +99,7 @@ func (s *Source) Health(modulePath string, waited time.Duration) (health retry.H
 	}
 	for _, raw := range []string{firstURL, repoURL} {
 		if u, err := url.Parse(raw); raw != "" && err == nil {
-			health = health.And(s.host(originOf(u)).Health(waited))
+			health = health.And(s.host(egress.Origin(u)).Health(waited))
 		}
 	}
 	return health
@@ -125,8 +125,8 @@ func (s *Source) Connect(ctx context.Context) error {
 		return err
 	}
 
-	if err := s.probe(ctx, originOf(u)); err != nil {
-		return fmt.Errorf("%s: %w", originOf(u), err)
+	if err := s.probe(ctx, egress.Origin(u)); err != nil {
+		return fmt.Errorf("%s: %w", egress.Origin(u), err)
 	}
 	_, err = s.login.get(ctx)
 	return err

@@ -58,7 +58,7 @@ const (
 func (s *Source) newPages(transport http.RoundTripper) *pages {
 	public := s.public != nil
 	checkRedirect := func(next *http.Request, before []*http.Request) error {
-		allowedHost := public || originOf(next.URL) == originOf(before[0].URL)
+		allowedHost := public || egress.Origin(next.URL) == egress.Origin(before[0].URL)
 		if len(before) > maxPageRedirects || next.URL.Scheme != "https" || !allowedHost {
 			return http.ErrUseLastResponse
 		}
@@ -226,7 +226,7 @@ func (p *pages) fetch(ctx context.Context, modulePath string, a *auth, login cre
 		return Place{}, notFound("%s is a parent path of repositories, not a module", modulePath)
 	case status == http.StatusUnauthorized || status == http.StatusForbidden:
 		return Place{}, &Refused{Repository: modulePath, Status: status, Reason: reason}
-	case redirects[status]:
+	case egress.IsRedirect(status):
 		return Place{}, fmt.Errorf("the page of %s redirects to another host, perhaps to log in: "+
 			"add a credential to the entry, or `git:` with the URL of its repositories: %w",
 			modulePath, artifact.ErrUnavailable)
