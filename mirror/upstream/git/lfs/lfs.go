@@ -12,12 +12,15 @@
 //
 // Promises:
 //   - A download succeeds only if each object has the size and SHA-256 of its pointer.
+//   - No object is downloaded for a list of which the server says that it lacks one.
 //   - The git credential goes only to the repository's origin, and a link's headers only to its own.
 //   - No error contains the path, query or headers of a link, which may work like a password.
 package lfs
 
 import (
 	"bytes"
+	"crypto/sha256"
+	"fmt"
 	"regexp"
 	"strconv"
 )
@@ -39,6 +42,14 @@ type Pointer struct {
 	Object
 	// HasExtension is true if a program on the author's machine has transformed the content.
 	HasExtension bool
+}
+
+// ContentDigest returns the SHA-256 of the file that the pointer stands for, in hexadecimal.
+func (p Pointer) ContentDigest() string {
+	if p.Size == 0 { // git-lfs then ignores the OID
+		return fmt.Sprintf("%x", sha256.Sum256(nil))
+	}
+	return p.OID
 }
 
 // pointerText is as lenient as git-lfs, which accepts CRLF, blank lines, and two older versions.
