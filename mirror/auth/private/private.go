@@ -35,6 +35,8 @@ type Entry struct {
 	Pages  bool
 	Source string // opaque ID of the modules' source; when it changes, cached results are discarded
 
+	TakesPointers bool `json:"-"` // an upload may have pointers of Git LFS in place of their files
+
 	Location Location `json:"-"` // where the repositories are; zero if the entry has no URL
 }
 

@@ -145,7 +145,7 @@ func (g *Gate) checkUpload(ctx context.Context, u Upload, d *store.Draft) (sum s
 
 	// An older release may have accepted files that are refused now. Builds depend on that version,
 	// so its lost zip may return. A token is no obstacle, because the operator can revoke it.
-	mod, err = g.checkUploadedFiles(ctx, d, u, artifact.CheckUploadedFiles)
+	mod, err = g.checkUploadedFiles(ctx, d, u, g.checkNewFiles)
 	if errors.Is(err, artifact.ErrBadRequest) && g.restoresLostZip(ctx, u, sums.H1) {
 		mod, err = g.checkUploadedFiles(ctx, d, u, artifact.CheckSecrets)
 	}

@@ -13,10 +13,33 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/artifact/gomod"
 	"modmirror/mirror/store"
+	"modmirror/mirror/upstream/git/lfs"
 )
 
-// filesCheck is [artifact.CheckUploadedFiles] or [artifact.CheckSecrets].
+// filesCheck is [Gate.checkNewFiles] or [artifact.CheckSecrets].
 type filesCheck func(context.Context, *zip.Reader, module.Version, artifact.Secrets) error
+
+// checkNewFiles calls [artifact.CheckUploadedFiles]. It also refuses the pointers that a checkout
+// without git-lfs has in place of its files, because programs would be built with them.
+func (g *Gate) checkNewFiles(ctx context.Context, z *zip.Reader, mv module.Version, secrets artifact.Secrets) error {
+	if err := artifact.CheckUploadedFiles(ctx, z, mv, secrets); err != nil {
+		return err
+	}
+	if entry := g.config.Private.Of(mv.Path); entry != nil && entry.TakesPointers {
+		return nil
+	}
+
+	name, err := lfs.FindUnresolved(ctx, z, mv.String()+"/")
+	if err != nil {
+		return fmt.Errorf("read a draft back: %v: %w", err, artifact.ErrUnavailable)
+	}
+	if name != "" {
+		return artifact.BadRequest("the file %.100q is a Git LFS pointer, and lacks its content; "+
+			"install git-lfs, run `git lfs install && git lfs pull`, and pack the module again. "+
+			"If builds do not need such files, the operator can add `lfs: pointers` to the private entry", name)
+	}
+	return nil
+}
 
 // checkUploadedFiles applies the rules for uploads to a valid module zip, and returns its go.mod.
 // They are stricter than those for other sources, because the publisher can still fix a mistake.
