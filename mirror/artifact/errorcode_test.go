@@ -15,6 +15,9 @@ func TestCodesDecideInsteadOfWording(t *testing.T) {
 		"an unknown code":   {NotExist("m"), "later elsewhere", "elsewhere"},
 		"a quoted sentence": {NotExist("unknown revision %v", ErrNoZip), "none", "none"},
 		"a code on a fault": {ErrUnavailable, "no-zip", "none"},
+		"a pending zip":     {ErrMalformed, "zip-pending=" + NoZipSum, "zip-pending=" + NoZipSum},
+		"with a bad hash":   {ErrMalformed, "zip-pending=h1:short", "none"},
+		"on a refusal":      {ErrPolicy, "zip-pending=" + NoZipSum, "none"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			err := WithCodes(c.received, http.Header{CodeHeader: {c.header}})

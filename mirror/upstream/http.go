@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/credential"
 	"modmirror/mirror/base/egress"
 	"modmirror/mirror/base/report/trace"
@@ -297,6 +298,11 @@ func (s *httpSource) responseError(requestURL string, resp *http.Response, body 
 	login credential.Login) error {
 	e := s.statusError(s.String(), requestURL, resp, body, login)
 	e.otherHost = resp.Request != nil && egress.Origin(resp.Request.URL) != egress.Origin(s.base)
+
+	// Another mirror works, but no retry gets this zip from it.
+	if pending, ok := errors.AsType[*artifact.PendingZipError](e.class); ok && e.Status == http.StatusBadGateway {
+		pending.Err = artifact.ErrBadVersion
+	}
 
 	if errors.Is(e, errNotCentre) {
 		// Another server answered in place of the central mirror. It is probably a load balancer

@@ -52,6 +52,15 @@ func (r Retention) LastDrop(ctx context.Context, m module.Version) (seq int64, e
 	return d.seq, d.erase, err
 }
 
+// HasHadZip reports whether the zip of a version is published, or was before it was dropped.
+func (r Retention) HasHadZip(ctx context.Context, man artifact.Manifest) (bool, error) {
+	if !man.Zip.IsZero() {
+		return true, nil
+	}
+	seq, _, err := r.LastDrop(ctx, man.Module)
+	return seq > 0, err
+}
+
 // Dropped iterates over the zips that nodes must erase.
 func (r Retention) Dropped(ctx context.Context) iter.Seq2[artifact.DroppedZip, error] {
 	return walk(ctx, r.reader, bucketDrops, func(tx Tx, k, v []byte) (artifact.DroppedZip, bool, error) {

@@ -1,15 +1,12 @@
 package git
 
 import (
-	"archive/zip"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"maps"
-	"math"
 	"os"
 	"path"
 	"slices"
@@ -18,7 +15,6 @@ import (
 
 	"golang.org/x/mod/module"
 	"golang.org/x/mod/semver"
-	"golang.org/x/mod/sumdb/dirhash"
 
 	"modmirror/mirror/artifact"
 )
@@ -193,6 +189,9 @@ func (m *mod) sum(ctx context.Context, i *info) (string, error) {
 	}
 
 	sum, err := m.hashZip(ctx, &revision{info: i, commit: &commit{hash: i.Origin.Hash}})
+	if pending, ok := errors.AsType[*artifact.PendingZipError](err); ok {
+		sum, err = pending.Sum, nil
+	}
 	if artifact.IsNoZip(err) || artifact.IsBadData(err) {
 		sum, err = artifact.NoZipSum, nil
 	}
@@ -208,41 +207,20 @@ func (m *mod) hashZip(ctx context.Context, rev *revision) (sum string, err error
 	if rev.dir, rev.file, err = m.locate(ctx, rev.commit, rev.info.Version); err != nil {
 		return "", err
 	}
-	f, err := m.zip(ctx, rev)
+	record, err := m.record(ctx, rev)
 	if err != nil {
 		return "", err
 	}
-	defer f.Close()
-	return m.repo.hashFiles(ctx, f)
-}
 
-// hashFiles returns the h1 of a zip that this package has made, within the same limits on memory.
-func (r *repo) hashFiles(ctx context.Context, f *os.File) (string, error) {
-	end, err := r.beginWork(ctx, zipping)
-	if err != nil {
-		return "", err
-	}
-	defer end()
-
-	metered := &meteredFile{file: f, meter: r.clones.inputs.archives.meter(ctx)}
-	metered.meter.maxSize = math.MaxInt // the archive has passed the limit, with shorter names
-	defer metered.meter.done()
-
-	stat, err := f.Stat()
-	if err != nil {
-		return "", err
-	}
-	z, err := zip.NewReader(metered, stat.Size())
-	if err != nil {
-		return "", err
-	}
-	metered.meter = nil // only the directory stays in memory
-
-	var names []string
-	for _, file := range z.File {
-		names = append(names, file.Name)
-	}
-	return dirhash.Hash1(names, func(name string) (io.ReadCloser, error) { return z.Open(name) })
+	err = m.withFiles(ctx, rev, func(list files) error {
+		plan, err := m.planLFS(ctx, rev, list, record)
+		if err != nil {
+			return err
+		}
+		sum, err = m.hash(rev, list, plan.pointers)
+		return err
+	})
+	return sum, err
 }
 
 // versionTags yields the tags that end in a full version, with their commits. It skips v1 and

@@ -25,6 +25,8 @@ type LFS struct {
 	// Link returns the URL and the headers for an object. Tests may replace it before the first request.
 	Link func(oid string) (href string, header map[string]string)
 
+	NoSSH bool // the ssh server lacks git-lfs-authenticate
+
 	Batches atomic.Int32 // counts the requests to the batch API
 
 	objects sync.Map // the content, by OID

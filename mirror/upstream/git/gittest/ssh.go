@@ -118,6 +118,9 @@ func (h *Host) serveSSH(ctx context.Context, conn net.Conn, config *ssh.ServerCo
 
 func (h *Host) runCommand(ctx context.Context, channel ssh.Channel, command string) error {
 	if args, ok := strings.CutPrefix(command, "git-lfs-authenticate "); ok {
+		if h.LFS.NoSSH {
+			return errors.New("command not found")
+		}
 		return authenticateLFS(channel, args)
 	}
 
