@@ -98,29 +98,22 @@ func TestRefuseAllNamesAWaitingFix(t *testing.T) {
 
 			g.Want(vulnerableZip, 403, "newest allowed version: v1.1.0")
 			g.WantAdviceOnPage("v1.0.0", "v1.1.0")
-			g.Lists(rig.LibPath, listed)
 			g.Want(rig.LibPath+"@v/v1.1.0.zip", 200, "")
+			g.Lists(rig.LibPath, listed)
 		})
 	}
 }
 
 func TestWaitingFix(t *testing.T) {
 	for name, scenario := range map[string]func(*rig.Ruled){
-		"is unlisted until its zip is stored": func(g *rig.Ruled) {
-			g.Want(rig.LibPath+"@v/v1.1.0.info", 200, "")
-			g.Want(rig.LibPath+"@v/v1.1.0.mod", 200, "")
-			g.Lists(rig.LibPath, "v1.0.0")
-			g.Want(rig.LibPath+"@latest", 200, "v1.0.0")
-
-			g.Want(rig.LibPath+"@v/v1.1.0.zip", 200, "")
-			for _, base := range []string{rig.LibPath, artifact.CachedOnlyPrefix + rig.LibPath} {
-				g.Lists(base, "v1.0.0 v1.1.0")
-				g.Want(base+"@latest", 200, "v1.1.0")
+		"is served by name, and stays unlisted": func(g *rig.Ruled) {
+			for _, file := range []string{"info", "mod", "zip"} {
+				g.Want(rig.LibPath+"@v/v1.1.0."+file, 200, "")
 			}
-		},
-		"stays listed after the eviction of its zip": func(g *rig.Ruled) {
-			g.Dropped.Store(1)
-			g.Want(rig.LibPath+"@v/list", 200, "v1.1.0")
+			for _, base := range []string{rig.LibPath, artifact.CachedOnlyPrefix + rig.LibPath} {
+				g.Lists(base, "v1.0.0")
+				g.Want(base+"@latest", 200, "v1.0.0")
+			}
 		},
 		"changes no refusal by being stored": func(g *rig.Ruled) {
 			g.Want(rig.LibPath+"@v/v1.1.0.zip", 200, "")
