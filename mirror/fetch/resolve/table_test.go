@@ -55,6 +55,7 @@ With a list and a stored version, the mirror also stores the go.mod of v1.1.0, e
 "git" is a private module from git, and "direct" a public one. All sources speak HTTP in this test.
 "busy" is a full queue at the mirror, "20s-deadline" a 503 for a caller with that deadline, and
 "offline" a restart with --offline. With "tls-alert", the source demands a client certificate.
+With "404" it denies everything, as for a deleted module, and with "404-list" only the list.
 `
 	tableModule = "example.com/lib"
 	tableCommit = "v1.0.1-0.19990101000000-0123456789ab"
@@ -64,13 +65,14 @@ With a list and a stored version, the mirror also stores the go.mod of v1.1.0, e
 type tableFault struct {
 	name string
 	rig.SourceFault
-	body     string
-	header   http.Header
-	lasts    time.Duration // 0 means forever
-	noQuorum bool
-	busy     bool
-	offline  bool
-	deadline time.Duration // of the caller; 0 means none
+	body      string
+	header    http.Header
+	lasts     time.Duration // 0 means forever
+	noQuorum  bool
+	busy      bool
+	offline   bool
+	onlyLists bool          // whether it concerns only the list and @latest of the module itself
+	deadline  time.Duration // of the caller; 0 means none
 }
 
 var tableFaults = []tableFault{
@@ -88,6 +90,8 @@ var tableFaults = []tableFault{
 	{name: "certificate",
 		SourceFault: rig.SourceFault{Err: &tls.CertificateVerificationError{Err: x509.UnknownAuthorityError{}}}},
 	{name: "404-timeout", SourceFault: rig.SourceFault{Status: 404}, body: "not found: fetch timed out"},
+	{name: "404-list", SourceFault: rig.SourceFault{Match: "/@v/list", Status: 404}, onlyLists: true},
+	{name: "404", SourceFault: rig.SourceFault{Status: 404}, onlyLists: true},
 	{name: "stale-mirror", header: http.Header{artifact.StaleHeader: {"true"}}},
 	{name: "no-quorum", noQuorum: true},
 	{name: "busy", busy: true},
@@ -259,6 +263,10 @@ func (s tableSection) rows(t *testing.T) (rows []string) {
 
 	var faultsByRow orderedGroups
 	for _, fault := range tableFaults {
+		if fault.onlyLists && s.request != "/@v/list" && s.request != "/@latest" {
+			continue
+		}
+
 		var sourcesByResult orderedGroups
 		for _, source := range sources {
 			if includes(source) && includes(fault.name) {
