@@ -42,6 +42,47 @@ func TestLostRepositoryIsLoggedOnce(t *testing.T) {
 	wantWarnings(restarted, "app", 2)
 }
 
+func TestLostRepositoryIsNamedForADay(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	r.commit("acme/app", "a.go: package app", "v1.0.0")
+
+	dir := t.TempDir()
+	settings := func(c *Config) { c.Dir, c.RefsTTL, c.ListTTL = dir, time.Nanosecond, time.Nanosecond }
+	wantLost := func(s *Source, when, want string) {
+		t.Helper()
+		_, _ = s.Versions(t.Context(), "github.com/acme/unknown")
+		_, err := s.Versions(t.Context(), "github.com/acme/app")
+		if got := strings.Join(s.clones.Lost(), " "); got != want {
+			t.Errorf("%s: Lost() = %q after a listing with the error %v, want %q", when, got, err, want)
+		}
+	}
+	rename := func(from, to string) {
+		if err := os.Rename(filepath.Join(r.dir, from), filepath.Join(r.dir, to)); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	s := r.source(settings)
+	wantLost(s, "with access", "")
+	rename("acme/app", "acme/hidden")
+	wantLost(s, "without access", "github.com/acme/app")
+
+	files, _ := filepath.Glob(filepath.Join(s.clones.lostDir(), "*"))
+	if err := os.Chtimes(files[0], time.Time{}, time.Now().Add(-lostFor)); err != nil {
+		t.Fatal(err)
+	}
+	restarted := r.source(settings)
+	wantLost(restarted, "a day later, after a restart", "")
+
+	rename("acme/hidden", "acme/app")
+	wantLost(restarted, "with access again", "")
+	rename("acme/app", "acme/hidden")
+	wantLost(restarted, "after a second loss", "github.com/acme/app")
+	rename("acme/hidden", "acme/app")
+	wantLost(restarted, "after its repair", "")
+}
+
 // Clients choose the public repositories, and the operator cannot restore the access to one.
 func TestLostPublicRepositoryIsNotLogged(t *testing.T) {
 	t.Parallel()
@@ -56,7 +97,7 @@ func TestLostPublicRepositoryIsNotLogged(t *testing.T) {
 
 	s.public = struct{ Network }{}
 	for _, known := range s.clones.repos {
-		known.logIfDenied(known.remote.noSuchRepository())
+		known.reportIfDenied(known.remote.noSuchRepository())
 	}
 	if log.Len() > 0 {
 		t.Errorf("got the log %q, want none", &log)
