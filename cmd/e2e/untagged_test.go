@@ -93,3 +93,51 @@ func TestDeletedTagsReachFollowersAndOfflineMirrors(t *testing.T) {
 		waitList(offline, "", "v1.0.0\nv1.1.0\nv1.2.0\n")
 	})
 }
+
+func TestRulesNameNoDeletedTagOutsideTheBundle(t *testing.T) {
+	t.Parallel()
+	g, h := newAirGap(t), hostWithReleaseBranch(t)
+	outer := g.Start(gitLibConfig(g.Company, h), "--list-ttl=1ms")
+	inner, importBundle := g.startOffline("inner",
+		"--config="+g.Write("inner.yaml", "private: [{match: git.example.test, read: anyone}]"))
+
+	const at = "/" + gitLib + "/@v/"
+	waitList := func(p *harness.Process, want string) {
+		t.Helper()
+		var list string
+		g.WaitFor("the list at "+p.URL, func() bool {
+			_, list = g.Get(p, at+"list")
+			return list == want
+		}, func() string { return fmt.Sprintf("got %q, want %q", list, want) })
+	}
+	carry := func(name string, args ...string) string {
+		t.Helper()
+		g.export(exitOK, name, append(args, "--with-rules", "--platform", "none")...)
+		importBundle(exitOK, g.file(name), g.keyFlag())
+		return harness.ReadFile(t, g.file(name))
+	}
+
+	g.WantStatus(outer, at+"v1.1.0.zip", http.StatusOK)
+	g.WantStatus(outer, at+"v1.1.1.zip", http.StatusOK)
+	carry("all", "--all", "--with-private", gitLib)
+	h.Git("team/lib.git", nil, "tag", "old", "v1.1.1")
+	h.Git("team/lib.git", nil, "tag", "--delete", "v1.1.1")
+	waitList(outer, "v1.0.0\nv1.1.0\n")
+
+	if strings.Contains(carry("public", "--since", g.file("all")), gitLib) {
+		t.Errorf("a bundle without --with-private names %s", gitLib)
+	}
+	waitList(inner, "v1.1.0\nv1.1.1\n")
+
+	if strings.Contains(carry("rules", "--with-private", gitLib), "module "+gitLib) {
+		t.Error("a bundle with only the rules has a private go.mod")
+	}
+	waitList(inner, "v1.1.0\n")
+	carry("public-again", "--since", g.file("public"))
+	waitList(inner, "v1.1.0\n")
+
+	h.Git("team/lib.git", nil, "tag", "v1.1.1", "old")
+	waitList(outer, "v1.0.0\nv1.1.0\nv1.1.1\n")
+	carry("rules-again", "--with-private", gitLib)
+	waitList(inner, "v1.1.0\nv1.1.1\n")
+}

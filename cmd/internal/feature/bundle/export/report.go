@@ -32,6 +32,7 @@ type Report struct {
 	Bytes      int64          `json:"bytes"`
 	Seconds    float64        `json:"seconds"`
 	Problems   []warm.Problem `json:"problems"`
+	Warnings   []string       `json:"warnings,omitempty"`
 	Skipped    warm.Skipped   `json:"skipped,omitempty"`
 	Advice     warm.Advice    `json:"advice,omitempty"`
 }
@@ -42,8 +43,7 @@ func (r *Report) count(v version) {
 	if v.Database == "" {
 		r.Private++
 	}
-	hasZip := v.Files[len(v.Files)-1].Offset == onNode
-	if !hasZip {
+	if !v.hasZip() {
 		r.NoZip++
 	} else if name, ok := strings.CutPrefix(v.Module.String(), toolchain+"@v0.0.1-"); ok {
 		r.Toolchains = append(r.Toolchains, name)
@@ -56,6 +56,9 @@ func (r Report) Print(w io.Writer) error {
 	b.WriteString(r.Skipped.String() + r.Advice.String())
 	for _, p := range r.Problems {
 		fmt.Fprintf(&b, "left out %s: %s\n", module.Version{Path: p.Module, Version: p.Version}, p.Reason)
+	}
+	for _, warning := range r.Warnings {
+		fmt.Fprintf(&b, "warning: %s\n", warning)
 	}
 	if slices.ContainsFunc(r.Problems, func(p warm.Problem) bool { return p.Module == toolchain }) {
 		b.WriteString("if your builds do not download their Go toolchain, export with --platform none\n")

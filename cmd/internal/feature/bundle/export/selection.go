@@ -22,6 +22,8 @@ type version struct {
 	Record   []byte
 }
 
+func (v version) hasZip() bool { return v.Files[len(v.Files)-1].Offset == onNode }
+
 // selection holds the versions and version lists chosen for an export. Only the module paths stay
 // in memory. The rest is stored as JSON in an on-disk table, under these keys:
 //

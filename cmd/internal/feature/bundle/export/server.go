@@ -1,6 +1,7 @@
 package export
 
 import (
+	"context"
 	"crypto/sha256"
 	"encoding/json"
 	"fmt"
@@ -85,9 +86,14 @@ func (s *Server) Changes(r api.Request, q bundle.ChangesQuery) (bundle.Changes, 
 		return page, nil
 	}
 
-	paths, err := s.Catalog.AllModules(r.Context(), "")
-	page.Private = slices.DeleteFunc(paths, func(path string) bool { return !s.Private.IsServed(path) })
+	page.Private, err = s.privatePaths(r.Context())
 	return page, err
+}
+
+// privatePaths returns the stored private modules that this node serves.
+func (s *Server) privatePaths(ctx context.Context) ([]string, error) {
+	paths, err := s.Catalog.AllModules(ctx, "")
+	return slices.DeleteFunc(paths, func(path string) bool { return !s.Private.IsServed(path) }), err
 }
 
 // File serves the path in the query parameter "path": one of the GOPROXY protocol, one below
