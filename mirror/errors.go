@@ -210,7 +210,7 @@ func (m *Mirror) writeError(w http.ResponseWriter, r *http.Request, id string, e
 		remedy = branch.Advice + "\n"
 	}
 	if stored, ok := errors.AsType[*storedVersionError](err); ok {
-		remedy = stored.advice()
+		remedy = stored.advice
 	}
 	if status == http.StatusUnauthorized && m.config.LoginAdvice != nil {
 		remedy = m.config.LoginAdvice(r) + "\n"

@@ -257,3 +257,30 @@ func TestCachedOnlyKeepsTheRetractionsOfARefusedVersion(t *testing.T) {
 		}
 	})
 }
+
+func TestOutageErrorForAPackageNamesItsStoredModule(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := rig.NewRuled(t)
+		g.Add("example.com/lib@v1.0.0\n-- cmd/x/x.go --\npackage main\n")
+		g.Want(rig.LibPath+"@v/v1.0.0.mod", 200, "")
+		g.Want(rig.LibZip, 200, "")
+		g.BeginOutage()
+
+		const advice = "if this is a package of the stored example.com/lib, append /cached-only"
+		for _, request := range []string{"@v/v1.0.0.info", "@v/list", "@latest"} {
+			g.Want(rig.LibPath+"cmd/x/"+request, 503, advice)
+			g.Want(artifact.CachedOnlyPrefix+rig.LibPath+"cmd/x/"+request, 404, "")
+		}
+
+		wantNoAdvice := func(request string) {
+			t.Helper()
+			if body := g.Want(rig.LibPath+request, 503, "").Body; strings.Contains(body, "stored") {
+				t.Errorf("%s: got %q, want no stored module", request, body)
+			}
+		}
+		wantNoAdvice("other/@v/v1.0.0.info")
+		wantNoAdvice("cmd/x/@v/v1.1.0.info")
+		g.Apply("rules: [{deny: example.com/lib, versions: v1.0.0}]")
+		wantNoAdvice("cmd/x/@v/v1.0.0.info")
+	})
+}
