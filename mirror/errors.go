@@ -163,18 +163,18 @@ func (m *Mirror) SendError(w http.ResponseWriter, r *http.Request, err error) {
 }
 
 // reasonWithRemedies is like [Reason], but adds the ways around a refused or removed version. It
-// omits those that would make the text too long for the go command to print.
-func (m *Mirror) reasonWithRemedies(r *http.Request, err error) string {
+// omits those that would make the text and its advice too long for the go command to print.
+func (m *Mirror) reasonWithRemedies(r *http.Request, err error, advice string) string {
 	if e, ok := errors.AsType[*artifact.PolicyError](err); ok && artifact.IsCanonical(e.Module) {
 		return e.Explain(m.remedies(r, e.Module, "details and waiver: ")...)
 	}
 
-	// This size limit, in bytes, leaves space for the advice and the request id that follow.
-	const maxRemovalText = 540
+	// This size limit, in bytes, leaves space for the request id that follows.
+	const maxRemovalText = 590
 	text := Reason(err)
 	if e, ok := errors.AsType[*artifact.RemovedError](err); ok {
 		for _, line := range m.remedies(r, e.Module, "details: ") {
-			if len(text)+len(line) < maxRemovalText {
+			if len(text)+len(line)+len(advice) < maxRemovalText {
 				text += "\n" + line
 			}
 		}
@@ -203,6 +203,9 @@ func (m *Mirror) writeError(w http.ResponseWriter, r *http.Request, id string, e
 	status := StatusOf(err)
 
 	remedy := advice[status]
+	if contact := m.guard.Contact(); contact != "" && status == http.StatusForbidden {
+		remedy = "contact: " + contact + "\n"
+	}
 	if hasOwnAdvice(err) {
 		remedy = ""
 	}
@@ -216,7 +219,7 @@ func (m *Mirror) writeError(w http.ResponseWriter, r *http.Request, id string, e
 		remedy = m.config.LoginAdvice(r) + "\n"
 	}
 
-	a := newAnswer([]byte(m.reasonWithRemedies(r, err)+"\n"+remedy+"request id: "+id+"\n"), typeText, noStore)
+	a := newAnswer([]byte(m.reasonWithRemedies(r, err, remedy)+"\n"+remedy+"request id: "+id+"\n"), typeText, noStore)
 	switch {
 	case errors.Is(err, artifact.ErrStaleNotFound) && status == http.StatusNotFound:
 		w.Header().Set(artifact.StaleHeader, "true")

@@ -95,7 +95,7 @@ func logText(err error) string {
 	if err == nil {
 		return ""
 	}
-	return printable.Truncate(nameModuleOnce(err.Error()), 2<<10)
+	return printable.Truncate(nameModuleOnce(artifact.FullText(err)), 2<<10)
 }
 
 // isRejectedToken reports whether a request has failed because of its credential. A request without

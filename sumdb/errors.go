@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"slices"
 	"strconv"
+	"strings"
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/retry"
@@ -45,13 +46,14 @@ func statusOf(err error) int {
 	return http.StatusInternalServerError
 }
 
-// advice maps an HTTP status to the instructions that are appended to the error text for a client.
+// advice maps an HTTP status to the instructions for a client. They have a line of their own, which a
+// mirror that fetches from this one does not repeat.
 var advice = map[int]string{
-	http.StatusForbidden:           "; not served by this mirror; contact its operator",
-	http.StatusInternalServerError: "; contact the operator of this mirror",
-	http.StatusBadGateway:          "; try again, or contact the operator of this mirror",
-	http.StatusServiceUnavailable:  "; try again later",
-	http.StatusGatewayTimeout:      "; try again later",
+	http.StatusForbidden:           "\nnot served by this mirror; contact its operator",
+	http.StatusInternalServerError: "\ncontact the operator of this mirror",
+	http.StatusBadGateway:          "\ntry again, or contact the operator of this mirror",
+	http.StatusServiceUnavailable:  "\ntry again later",
+	http.StatusGatewayTimeout:      "\ntry again later",
 }
 
 const (
@@ -66,13 +68,13 @@ const (
 // one. Internal addresses and paths, and the details of a 500 error, appear only in the log.
 func writeError(w http.ResponseWriter, log *slog.Logger, err error) int {
 	status := statusOf(err)
-	reason := artifact.PublicText(err, maxReason)
+	reason := artifact.PublicText(artifact.WithText(err, nameLookupOnce(err.Error())), maxReason)
 	if status == http.StatusInternalServerError {
 		reason = "internal error"
 	}
 
 	if request, ok := w.(interface{ NoteError(error) }); ok {
-		request.NoteError(errors.New(reason))
+		request.NoteError(artifact.WithDetail(errors.New(reason), artifact.DetailOf(err)))
 	}
 
 	body := reason + advice[status] + "\n"
@@ -96,6 +98,16 @@ func writeError(w http.ResponseWriter, log *slog.Logger, err error) int {
 	return status
 }
 
+// nameLookupOnce removes the repetitions of a message's first part, which names the lookup. Each mirror
+// on the way adds that part, and its error arrives as text.
+func nameLookupOnce(message string) string {
+	first, rest, ok := strings.Cut(message, ": ")
+	if !ok {
+		return message
+	}
+	return first + ": " + strings.ReplaceAll(rest, first+": ", "")
+}
+
 // logError logs why a request failed, without the names of private modules.
 func logError(log *slog.Logger, status int, id string, err error) {
 	level := slog.LevelDebug
@@ -109,7 +121,7 @@ func logError(log *slog.Logger, status int, id string, err error) {
 	}
 
 	log.Log(context.Background(), level, "request failed", "id", id, "status", status, "err", fmt.Sprintf("%.*s",
-		maxLogged, err))
+		maxLogged, artifact.FullText(err)))
 }
 
 // isInvalid reports whether err means that a response was malformed or failed verification.

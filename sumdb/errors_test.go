@@ -34,13 +34,13 @@ func TestReasons(t *testing.T) {
 	for name, c := range map[string]struct {
 		err    error
 		status int
-		want   string // end of the first line
+		want   string // end of the reason and the advice
 		logged bool
 	}{
-		"unavailable": {fmt.Errorf("%w: %w", cause, artifact.ErrUnavailable), 503, public + "; try again later", true},
-		"time-out":    {fmt.Errorf("%w: %w", cause, context.DeadlineExceeded), 504, "; try again later", true},
-		"malformed":   {fmt.Errorf("%w: %w", cause, artifact.ErrMalformed), 502, public + "; try again, or contact the operator of this mirror", true},
-		"refused":     {fmt.Errorf("%w: %w", cause, artifact.ErrVerification), 403, "; not served by this mirror; contact its operator", true},
+		"unavailable": {fmt.Errorf("%w: %w", cause, artifact.ErrUnavailable), 503, public + "\ntry again later", true},
+		"time-out":    {fmt.Errorf("%w: %w", cause, context.DeadlineExceeded), 504, "\ntry again later", true},
+		"malformed":   {fmt.Errorf("%w: %w", cause, artifact.ErrMalformed), 502, public + "\ntry again, or contact the operator of this mirror", true},
+		"refused":     {fmt.Errorf("%w: %w", cause, artifact.ErrVerification), 403, "\nnot served by this mirror; contact its operator", true},
 		"absent":      {fmt.Errorf("no such module: %w", fs.ErrNotExist), 404, "", false},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -54,17 +54,17 @@ func TestReasons(t *testing.T) {
 				}
 				db.ServeHTTP(w, httptest.NewRequest(http.MethodGet, path, nil))
 				wantPlain(t, w)
-				lines := strings.Split(w.Body.String(), "\n")
-				if w.Code != c.status || !strings.HasSuffix(lines[0], c.want) || strings.Count(lines[0], "the source") > 1 {
-					t.Errorf("%d %q, want %d …%q", w.Code, lines[0], c.status, c.want)
+				message, gotID, _ := strings.Cut(strings.TrimSuffix(w.Body.String(), "\n"), "\nrequest id: ")
+				if w.Code != c.status || !strings.HasSuffix(message, c.want) || strings.Count(message, "the source") > 1 {
+					t.Errorf("%d %q, want %d …%q", w.Code, message, c.status, c.want)
 				}
 				for _, secret := range []string{"10.1.2.3", "inside", "internal.example", "8080"} {
 					if strings.Contains(w.Body.String(), secret) {
 						t.Errorf("%q is public: %s", secret, w.Body)
 					}
 				}
-				if id == "" && len(lines) != 2 || id != "" && (len(lines) != 3 || lines[1] != "request id: "+id) {
-					t.Errorf("lines %q", lines)
+				if gotID != id || strings.Count(message, "\n") != strings.Count(c.want, "\n") {
+					t.Errorf("got %q, want one line of reason, the advice and the id %q", w.Body, id)
 				}
 			}
 			text := log.String()
@@ -86,7 +86,7 @@ func TestReasonsThatStayInside(t *testing.T) {
 	w := httptest.NewRecorder()
 	writeError(w, logger, errors.New("secret"))
 	wantPlain(t, w)
-	if w.Code != http.StatusInternalServerError || w.Body.String() != "internal error; contact the operator of this mirror\n" {
+	if w.Code != http.StatusInternalServerError || w.Body.String() != "internal error\ncontact the operator of this mirror\n" {
 		t.Errorf("%d %s", w.Code, w.Body)
 	}
 	if !strings.Contains(log.String(), "level=ERROR") || !strings.Contains(log.String(), "secret") {

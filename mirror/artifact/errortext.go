@@ -87,6 +87,7 @@ var redactions = []struct {
 	{regexp.MustCompile(`(the source: ){2,}`), "the source: "},
 	{regexp.MustCompile(`(the source: )?(Get "the source"|the source): ` + dialPattern),
 		"cannot connect to the source: "},
+	{regexp.MustCompile(`the source: (cannot connect to the source)`), "$1"}, // the source is a mirror
 	{regexp.MustCompile(dialPattern), "cannot connect: "},
 	{classWords, "$2"},
 	{regexp.MustCompile(`(: (` + strings.Join(statusPhrases, "|") + `))+$`), ""},

@@ -219,14 +219,17 @@ func (m Module) rule(version, requested string) Ruling {
 // usesAlias reports whether the rules are matched against an alias instead of the requested path.
 func (m Module) usesAlias() bool { return m.rulePath != m.path }
 
+// Contact returns the address that the policy gives to clients with a refused version, or "".
+func (g *Guard) Contact() string { return g.config.Policy.Contact() }
+
 func (m Module) blockRefusal(b *Block, version string) *artifact.PolicyError {
 	e := &artifact.PolicyError{Module: m.At(version), Rule: policy.BlockRule, Reason: b.Reason, Since: b.Since}
 	if b.Removed {
 		e.Rule = policy.RemovalRule
 	}
+	e.Contact = m.guard.Contact()
 	if m.rules != nil {
 		e.Policy = m.guard.config.Policy.Version()
-		e.Contact = m.rules.Contact()
 	}
 	return e
 }

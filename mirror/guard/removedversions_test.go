@@ -36,6 +36,24 @@ func TestRemovedVersion(t *testing.T) {
 	})
 }
 
+func TestRemovalNamesTheContactOfThePolicy(t *testing.T) {
+	for policy, want := range map[string]string{
+		"rules: []":                      "\nnot served by this mirror; contact its operator\n",
+		"contact: '#go-help'\nrules: []": "\ncontact: #go-help\nrequest id: ",
+		"contact: '#go-help'\nrules: [{deny: example.com/other}]": "\ncontact: #go-help\nrequest id: ",
+	} {
+		rig.RunInBubble(t, policy, func(t *testing.T) {
+			r := &fetchtest.OneRemoval{Module: rig.LibAt("v1.0.0")}
+			g := rig.NewRuled(t, func(c *rig.Setup) { c.Removals = r })
+			g.Lib("v1.0.0")
+			g.Apply(policy)
+			r.Toggle()
+
+			g.Want(rig.LibZip, 403, want)
+		})
+	}
+}
+
 // Each request for a zip is reported, even if it is served from memory. Requests for an info or
 // go.mod do not count as use of the zip.
 func TestZipRequestsAreReported(t *testing.T) {

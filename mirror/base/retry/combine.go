@@ -2,7 +2,6 @@ package retry
 
 import (
 	"errors"
-	"fmt"
 	"time"
 
 	"modmirror/mirror/artifact"
@@ -84,11 +83,11 @@ func Oldest(err, peerErr error) error {
 	return older
 }
 
-// WithPeerError adds peerErr, the error of a peer that was asked first, to the text of err, unless
+// WithPeerError adds peerErr, the error of a peer that was asked first, to the details of err, unless
 // err is a "not found". It also backdates the fault as [Oldest] does.
 func WithPeerError(err, peerErr error) error {
 	if err != nil && peerErr != nil && !artifact.IsAbsent(err) {
-		err = fmt.Errorf("%w; before that, %v", err, peerErr)
+		err = artifact.WithDetail(err, "before that, "+artifact.FullText(peerErr))
 	}
 	return Oldest(err, peerErr)
 }

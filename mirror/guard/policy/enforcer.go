@@ -55,6 +55,7 @@ func (e *Enforcer) Trial(rules *Policy, facts Facts) *Enforcer {
 
 // loadResult is the cached result of reading and parsing the policy in the catalog.
 type loadResult struct {
+	contact string
 	epoch   uint64 // the result of Catalog.Epoch before the policy was read
 	version int64
 	// text is compared to detect changes. On a mirror that takes its policy from a centre, the text
@@ -98,20 +99,20 @@ func (e *Enforcer) Current(ctx context.Context) (*Policy, error) {
 
 	l := &loadResult{epoch: epoch, version: stored.Version, text: stored.Text}
 	if last := e.cached.Load(); last != nil && last.version == l.version && last.text == l.text {
-		l.policy, l.err = last.policy, last.err
+		l.policy, l.contact, l.err = last.policy, last.contact, last.err
 	} else if l.version > 0 {
-		l.policy, l.err = e.load(stored)
+		l.policy, l.contact, l.err = e.load(stored)
 	}
 
 	e.cached.Store(l)
 	return l.policy, l.err
 }
 
-func (e *Enforcer) load(stored artifact.Policy) (*Policy, error) {
+func (e *Enforcer) load(stored artifact.Policy) (_ *Policy, contact string, _ error) {
 	p, err := ParseStored(stored.Text)
 	// Do not wrap the parse error, because it may mention a private module.
 	if err != nil || len(p.rules) != len(stored.Rules) {
-		return nil, fmt.Errorf("this node cannot parse policy %d; upgrade it: %w",
+		return nil, "", fmt.Errorf("this node cannot parse policy %d; upgrade it: %w",
 			stored.Version, artifact.ErrUnavailable)
 	}
 
@@ -124,9 +125,20 @@ func (e *Enforcer) load(stored artifact.Policy) (*Policy, error) {
 	// A policy that has only waivers is not empty, because a waiver can override an upstream
 	// malware block.
 	if len(p.rules) == 0 && len(p.waivers) == 0 {
-		return nil, nil
+		return nil, p.contact, nil
 	}
-	return p, nil
+	return p, p.contact, nil
+}
+
+// Contact returns the top-level "contact" of the policy that was last loaded, also if it has no rules.
+func (e *Enforcer) Contact() string {
+	if e == nil {
+		return ""
+	}
+	if l := e.cached.Load(); l != nil {
+		return l.contact
+	}
+	return ""
 }
 
 // Version returns the version of the policy in force, or 0 if there is none.
