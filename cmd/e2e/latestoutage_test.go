@@ -5,7 +5,9 @@ package e2e
 import (
 	"fmt"
 	"net/http"
+	"regexp"
 	"slices"
+	"strings"
 	"testing"
 
 	"golang.org/x/mod/module"
@@ -61,4 +63,43 @@ func TestLatestInOutage(t *testing.T) {
 	s.Upstream.Down(true)
 	s.Vault.Down(true)
 	wantLatest("v1.1.0")
+}
+
+// The go command falls back after a 403 too if the proxies are joined by "|".
+func TestRecipeForLatestInOutage(t *testing.T) {
+	t.Parallel()
+	s := harness.NewCompany(t, 0)
+	const tool = "example.com/tool"
+	release := func(version string) {
+		s.Add(tool + "@" + version + "\n-- go.mod --\nmodule " + tool + "\n-- a.go --\npackage a\n")
+	}
+	p := s.Start(s.KeyFlag(), "--list-ttl=1ms", "--retry-for=0s", "--no-look-ahead")
+	s.WaitSigned(p, 0)
+
+	recipe := regexp.MustCompile(`GOPROXY='(.*cached-only)'`).FindStringSubmatch(harness.ReadDoc(t, "how-it-works.md"))
+	proxies := strings.ReplaceAll(recipe[1], "https://goproxy.example.com", p.URL)
+	get := func(query, want string) error {
+		return s.Laptop(proxies, nil).Run("get "+tool+query, "added "+tool+" "+want)
+	}
+	wantLatest := func(want string) {
+		t.Helper()
+		if err := get("@latest", want); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	for _, version := range []string{"v1.0.0", "v1.1.0"} {
+		release(version)
+		wantLatest(version)
+	}
+	release("v1.2.0")
+	s.WantStatus(p, "/"+tool+"/@v/v1.2.0.mod", http.StatusOK)
+	s.WantResponse(p, "/"+tool+"/@v/list", http.StatusOK, "v1.2.0")
+
+	s.Upstream.Down(true)
+	wantLatest("v1.1.0")
+
+	s.MustRun("policy", "apply", s.Write("policy.yaml", "rules: [{deny: "+tool+", versions: v1.1.0}]"), "--data-dir", s.Data)
+	wantLatest("v1.0.0")
+	s.WantContains(fmt.Sprint(get("@v1.1.0", "v1.1.0")), "403 Forbidden", "refused by the rule")
 }
