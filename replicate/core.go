@@ -35,6 +35,10 @@ type raftCore struct {
 	// started must use it instead.
 	started atomic.Pointer[raft.Raft]
 
+	// applying is the index of the first entry that the state machine is applying, or 0. Reads see
+	// such entries before the caches of the catalog are invalidated.
+	applying atomic.Uint64
+
 	// activeLeader is true while this node is the leader and has applied all entries from earlier
 	// terms.
 	activeLeader atomic.Bool

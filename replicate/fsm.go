@@ -26,6 +26,7 @@ type fsm struct {
 	log      *slog.Logger
 	metrics  *metrics
 	shutdown <-chan struct{} // closed once raft has been told to shut down; may be nil
+	applying *atomic.Uint64  // see [raftCore.applying]; onChange resets it
 	// onChange is called after each batch of entries is applied. Its argument is true if the set of
 	// registered nodes may have changed.
 	onChange func(peersChanged bool)
@@ -81,6 +82,7 @@ func (f *fsm) applyChunk(logs []*raft.Log, out []any) {
 	fault.Point(fault.ApplyBegin)
 
 	if f.applyErr == nil {
+		f.applying.Store(logs[0].Index)
 		f.applyErr = f.guard.WriteRetrying("write the catalog", f.shutdown, func() error {
 			clear(out)
 			return f.catalog.Apply(logs, out)
@@ -181,6 +183,7 @@ func (f *fsm) Restore(r io.ReadCloser) error {
 		applied = f.lastApplied.Load() // the old catalog may be damaged, which must not prevent its replacement
 	}
 
+	f.applying.Store(applied + 1)
 	replace := func() error { return f.catalog.Replace(snapshot.path) }
 	if err := f.guard.WriteRetrying("replace the catalog by a snapshot", f.shutdown, replace); err != nil {
 		return err

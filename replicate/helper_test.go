@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -64,7 +65,7 @@ func (m *machine) open(path string) {
 	l := newDiskGuard("", time.Minute)
 	m.store = newSnapshotStore(c, l)
 	m.fsm = &fsm{catalog: c, stable: raft.NewInmemStore(), guard: l, log: slog.New(slog.DiscardHandler),
-		metrics: newMetrics(), onChange: func(bool) {}, onFork: func() {}, onListing: func(string) {}}
+		metrics: newMetrics(), applying: new(atomic.Uint64), onChange: func(bool) {}, onFork: func() {}, onListing: func(string) {}}
 }
 
 // apply makes one entry of the commands and applies it.

@@ -216,6 +216,7 @@ func (n *Node) startRaft(leading chan<- bool, onFork func()) (err error) {
 		log:       n.log,
 		metrics:   n.metrics,
 		shutdown:  core.shutdown,
+		applying:  &core.applying,
 		onFork:    onFork,
 		onListing: n.config.OnListing,
 		onChange:  n.catalogChanged,
@@ -285,6 +286,7 @@ func (n *Node) catalogChanged(peersChanged bool) {
 	if peersChanged {
 		n.Table.generation.Add(1)
 	}
+	n.core.applying.Store(0) // all caches are invalidated now
 	n.Catalog.applied.wake()
 }
 

@@ -57,7 +57,8 @@ type Progress struct {
 // catalog. A request that waits for a commit follows it.
 func (p *Progress) DiskSteps() *trace.Trace { return p.core.guard.steps }
 
-// AwaitApplied waits until this node's catalog has the effects of all entries up to index.
+// AwaitApplied waits until this node's catalog has the effects of all entries up to index, and no
+// cache hides them. So a command sees its own change at any node.
 //
 // It also returns if the only remaining entries are barriers and no-ops (see [Progress]). This
 // matters when index is another node's applied index, because taking a snapshot advances that index
@@ -69,6 +70,9 @@ func (p *Progress) AwaitApplied(ctx context.Context, index uint64) error {
 
 	return p.awaitCatalog(ctx, errText, func(s catalog.Tx) (bool, error) {
 		applied, _ := s.Applied()
+		if first := p.core.applying.Load(); first > 0 {
+			applied = min(applied, first-1)
+		}
 		if applied >= index {
 			return true, nil
 		}

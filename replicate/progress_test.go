@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/replicate/catalog"
 )
 
 // CommittedIndex returns an index that the catalog reaches, also right after raft's internal
@@ -30,6 +32,48 @@ func TestCommittedIndexIsApplied(t *testing.T) {
 			if err := n.Progress.AwaitApplied(ctx, index); err != nil {
 				t.Errorf("node %d: %v", i, err)
 			}
+		}
+	})
+}
+
+// Reads see an entry before the state machine has invalidated the caches. A command that went on
+// in between would read the old state from them.
+func TestAwaitAppliedWaitsUntilCachesAreInvalidated(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		const path = "example.com/m"
+		invalidating, invalidated := make(chan struct{}), make(chan struct{})
+		c := &cluster{t: t, net: newNetwork(t)}
+		c.config = func(i int, conf *Config) {
+			if i == 1 {
+				conf.OnListing = func(listed string) {
+					if listed == path {
+						close(invalidating)
+						<-invalidated
+					}
+				}
+			}
+		}
+		c.grow(3)
+
+		ctx, cancel := context.WithTimeout(t.Context(), longEnough)
+		defer cancel()
+		listing := artifact.Listing{Path: path, Versions: []string{"v1.0.0"}, Listed: time.Now()}
+		result, err := c.leader().Proposer.propose(ctx, catalog.ListingCommand{Listing: listing})
+		if err != nil {
+			t.Fatal(err)
+		}
+		<-invalidating
+
+		done := make(chan error, 1)
+		go func() { done <- c.nodes[1].Progress.AwaitApplied(ctx, result.Index) }()
+		synctest.Wait()
+		if len(done) > 0 {
+			t.Error("AwaitApplied has returned before the caches were invalidated")
+		}
+
+		close(invalidated)
+		if err := <-done; err != nil {
+			t.Error(err)
 		}
 	})
 }
