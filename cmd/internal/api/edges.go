@@ -85,3 +85,15 @@ func (e Edge) String() string {
 	}
 	return text + ", hit rate " + e.HitRate()
 }
+
+// SilenceAdvice says what it means that e has missed a change, and what to do. It is for an edge of
+// which some or all instances are silent.
+func (e Edge) SilenceAdvice() string {
+	const effect = "it keeps its old rules and tokens until it reaches this mirror again: repair its link, or stop it."
+	if e.Running > 0 {
+		return fmt.Sprintf("%d of the %d edges with this token stopped polling. If such an edge is running, %s "+
+			"One that is gone is forgotten after an hour.", e.Silent, e.Silent+e.Running, effect)
+	}
+	return "it has stopped polling. If it is running, " + effect +
+		" If it is gone for good, retire it: modmirror token revoke " + e.Name
+}

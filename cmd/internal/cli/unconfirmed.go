@@ -1,10 +1,12 @@
 package cli
 
 import (
+	"errors"
 	"fmt"
 	"io"
 
 	"modmirror/cmd/internal/api"
+	"modmirror/mirror/base/printable"
 	"modmirror/mirror/base/units"
 )
 
@@ -14,14 +16,22 @@ const unconfirmedHelp = `
 If a node has not applied the change, the command names it and exits with 1. The change stays
 committed, and that node applies it when it catches up.`
 
-// requireConfirmed names the nodes that have not applied a change, and returns an error if there are
-// any. It is for changes that restrict access, which such a node may still grant.
+// requireConfirmed names the nodes and edges that have not applied a change, and returns an error if
+// there are any. It is for changes that restrict access, which they may still grant.
 func requireConfirmed(w io.Writer, c api.Confirmation) error {
-	if len(c.Unconfirmed) == 0 {
-		return nil
+	printUnconfirmed(w, c.Unconfirmed)
+	for _, e := range c.SilentEdges {
+		fmt.Fprintf(w, "warning: edge %s does not have this change yet: %s\n",
+			printable.Text(e.Name), printable.Text(e.SilenceAdvice()))
 	}
 
-	printUnconfirmed(w, c.Unconfirmed)
-	return fmt.Errorf("the change is committed, but not yet in force on %s; do not repeat it, "+
-		"but wait until modmirror cluster status shows that all nodes have caught up", units.Count(len(c.Unconfirmed), "node"))
+	const format = "the change is committed, but not yet in force on %s; do not repeat it, but wait until %s"
+	var nodesErr, edgesErr error
+	if n := len(c.Unconfirmed); n > 0 {
+		nodesErr = fmt.Errorf(format, units.Count(n, "node"), "modmirror cluster status shows that all nodes have caught up")
+	}
+	if n := len(c.SilentEdges); n > 0 {
+		edgesErr = fmt.Errorf(format, units.Count(n, "edge"), "modmirror status shows no silent edge")
+	}
+	return errors.Join(nodesErr, edgesErr)
 }

@@ -117,7 +117,7 @@ func (v *pageState) showError(err error) {
 	}
 }
 
-// showSuccess shows a success message, warns about nodes that have not applied the change, and
+// showSuccess shows a success message, warns about nodes and edges that lack the change, and
 // clears the form.
 func (v *pageState) showSuccess(c api.Confirmation, format string, args ...any) {
 	v.showOutcome(layout.OK, c, format, args...)
@@ -127,7 +127,7 @@ func (v *pageState) showSuccess(c api.Confirmation, format string, args ...any) 
 // no effect or only partly succeeded.
 func (v *pageState) showOutcome(s layout.State, c api.Confirmation, format string, args ...any) {
 	v.Form = nil
-	if len(c.Unconfirmed) > 0 && s == layout.OK {
+	if len(c.Unconfirmed)+len(c.SilentEdges) > 0 && s == layout.OK {
 		s = layout.Warn
 	}
 	v.addNotice(s, format, args...)
@@ -138,6 +138,9 @@ func (v *pageState) showOutcome(s layout.State, c api.Confirmation, format strin
 			why = "It is behind in the Raft log."
 		}
 		v.addNotice(layout.Warn, "Node %s does not have this change yet, although it is committed. %s", n.Name, why)
+	}
+	for _, e := range c.SilentEdges {
+		v.addNotice(layout.Warn, "Edge %s does not have this change yet: %s", e.Name, e.SilenceAdvice())
 	}
 }
 
