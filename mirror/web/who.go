@@ -21,9 +21,10 @@ const maxReason = 420 // maximum length in bytes of an error message on a page
 type whoPage struct {
 	layout.Frame
 	ledger.Answer
-	Match string // the module pattern that the user searched for
-	Since string // the period that the rows cover, such as "24h"; empty for all rows
-	Total int    // number of matching rows, including those that do not fit on the page
+	Match  string // the module pattern that the user searched for
+	Client string // the client that the user searched for
+	Since  string // the period that the rows cover, such as "24h"; empty for all rows
+	Total  int    // number of matching rows, including those that do not fit on the page
 }
 
 func (p *Page) serveWho(w http.ResponseWriter, r *http.Request) error {
@@ -49,6 +50,7 @@ func (p *Page) serveWho(w http.ResponseWriter, r *http.Request) error {
 		Frame:  p.frame(r, "Downloads: modmirror"),
 		Answer: answer,
 		Match:  match,
+		Client: r.FormValue("client"),
 		Since:  r.FormValue("since"),
 		Total:  len(answer.Rows),
 	}
@@ -59,11 +61,14 @@ func (p *Page) serveWho(w http.ResponseWriter, r *http.Request) error {
 	return templates.Render(w, r, http.StatusOK, "who", data)
 }
 
-// withRecentQuery returns a copy of r that asks for all modules, by default in the last day.
+// withRecentQuery returns a copy of r that asks for all modules, by default in the last day. The
+// history of one client is short enough to be shown whole.
 func withRecentQuery(r *http.Request) *http.Request {
 	query := r.URL.Query()
 	query.Set("q", "*")
-	query.Set("since", cmp.Or(query.Get("since"), "24h"))
+	if query.Get("client") == "" {
+		query.Set("since", cmp.Or(query.Get("since"), "24h"))
+	}
 
 	r = r.Clone(r.Context())
 	r.URL.RawQuery, r.Form = query.Encode(), query

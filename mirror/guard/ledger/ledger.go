@@ -24,6 +24,7 @@
 //   - Rows sent by an edge (a cache in front of this mirror) are counted once, and can evict only
 //     rows of the same edge; see [Ledger.Receive].
 //   - Rows copied from a former member are counted once; see [Ledger.Import].
+//   - The addresses from which tokens were used have their own file and memory limit (addresses.go).
 package ledger
 
 import (
@@ -64,6 +65,8 @@ type Ledger struct {
 	fetched, refused *table
 	edge             string // the edge that sent these rows; empty for the node's own ledger
 	edges            edgeLedgers
+	addresses        *Ledger // nil in the ledgers of edges and of addresses
+	firstAddress     sync.Once
 
 	changed task.Signal   // wakes the writer goroutine when there are rows to save
 	loaded  chan struct{} // closed once the ledger file has been loaded
@@ -100,12 +103,15 @@ type Row struct {
 
 // Open starts a ledger. It reads the file in the background.
 func Open(c Config) *Ledger {
-	const noEdge = ""
-	return start(c, noEdge)
+	l := newLedger(c, noEdge)
+	l.addresses = startAddresses(c)
+	return l.start()
 }
 
-// start opens the ledger for the rows of an edge, or the node's own ledger if edge is empty.
-func start(c Config, edge string) *Ledger {
+const noEdge = ""
+
+// newLedger returns the ledger for the rows of an edge, or for those of the node if edge is empty.
+func newLedger(c Config, edge string) *Ledger {
 	c.Keep = cmp.Or(c.Keep, DefaultKeep)
 	c.Size = cmp.Or(c.Size, DefaultSize)
 	c.Log = cmp.Or(c.Log, slog.New(slog.DiscardHandler))
@@ -116,8 +122,7 @@ func start(c Config, edge string) *Ledger {
 		c.CheckSpace = func(int64) error { return nil }
 	}
 
-	ctx, stop := context.WithCancel(context.Background())
-	l := &Ledger{
+	return &Ledger{
 		config:  c,
 		fetched: newTable(Fetched, c.Size-c.Size/8),
 		refused: newTable(Refused, c.Size/8),
@@ -125,9 +130,14 @@ func start(c Config, edge string) *Ledger {
 		changed: task.NewSignal(),
 		loaded:  make(chan struct{}),
 		done:    make(chan struct{}),
-		stop:    stop,
 		saves:   make(chan chan<- error),
 	}
+}
+
+// start starts the writer goroutine, and returns l.
+func (l *Ledger) start() *Ledger {
+	ctx, stop := context.WithCancel(context.Background())
+	l.stop = stop
 
 	go func() {
 		defer close(l.done)
@@ -142,7 +152,7 @@ func (l *Ledger) Close() {
 	l.edges.closed = true
 	l.edges.mu.Unlock()
 
-	all := l.allLedgers()
+	all := append(l.allLedgers(), l.addresses)
 	timeout := time.After(2 * time.Second)
 	for _, part := range all {
 		part.stop()
@@ -186,6 +196,9 @@ type Stats struct {
 // Stats returns the current statistics. Rows and Bytes do not include rows received from edges.
 func (l *Ledger) Stats() Stats {
 	s := Stats{Failing: l.failing.Load()}
+	if l.addresses != nil && l.addresses.failing.Load() {
+		s.Failing = true
+	}
 	for _, edge := range l.allLedgers()[1:] {
 		edgeStats := edge.Stats()
 		s.Dropped += edgeStats.Dropped

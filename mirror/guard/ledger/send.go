@@ -2,10 +2,10 @@ package ledger
 
 import "context"
 
-// MarkUnsent queues all existing rows for [Ledger.Send]. From then on, rows are also queued
-// whenever they change.
+// MarkUnsent queues all existing rows for [Ledger.Send] and [Ledger.SendAddresses]. From then on, rows
+// are also queued whenever they change.
 func (l *Ledger) MarkUnsent(ctx context.Context) error {
-	for _, t := range l.tables() {
+	for _, t := range append(l.tables(), l.addresses.fetched) {
 		t.mu.Lock()
 		t.unsent = make(map[key]bool, len(t.index))
 		for k := range t.index {

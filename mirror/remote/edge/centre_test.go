@@ -49,6 +49,9 @@ type fakeCentre struct {
 	bodies   []string          // of all requests
 	changed  chan struct{}
 	answerer func(*http.Request) (*http.Response, error) // nil: answer
+
+	takesAddresses bool
+	addresses      int // how many it has received
 }
 
 func newSigner(t *testing.T) (note.Signer, string) {
@@ -156,9 +159,10 @@ func (c *fakeCentre) answer(r *http.Request) (*http.Response, error) {
 
 	var q struct {
 		Poll
-		List []Credential
-		Rows []ledger.Row
-		Have map[string]string
+		List      []Credential
+		Rows      []ledger.Row
+		Addresses []ledger.Address
+		Have      map[string]string
 	}
 	_ = json.Unmarshal(bodyOf(r), &q)
 	c.mu.Lock()
@@ -212,6 +216,10 @@ func (c *fakeCentre) answer(r *http.Request) (*http.Response, error) {
 	case LedgerPath:
 		for _, row := range q.Rows {
 			c.rows[row.Client] = row.Count
+		}
+		if c.takesAddresses {
+			c.addresses += len(q.Addresses)
+			answer = Receipt{Addresses: true}
 		}
 	}
 	body, _ := json.Marshal(answer)

@@ -21,17 +21,24 @@ func (s *Recorder) Fetched(r *http.Request, m module.Version, at time.Time) {
 		return
 	}
 
+	// A public module needs no login, so [Recorder.authenticated] may not have seen the token.
+	var from sender
+	if r.Header["Authorization"] != nil {
+		from = s.senderOf(r)
+	}
+
 	if client, ok := s.clients.lookup(r, at); ok {
-		if !isEdge(client) {
-			s.ledger.Record(client, m, notRefused, s.clusterTime(at))
-		}
+		s.recordFetch(client, from, m, at)
 		return
 	}
-	s.clients.afterCheck(r, func(client string) {
-		if !isEdge(client) {
-			s.ledger.Record(client, m, notRefused, s.clusterTime(at))
-		}
-	})
+	s.clients.afterCheck(r, func(client string) { s.recordFetch(client, from, m, at) })
+}
+
+func (s *Recorder) recordFetch(client string, from sender, m module.Version, at time.Time) {
+	if !isEdge(client) {
+		s.ledger.Record(client, m, notRefused, s.clusterTime(at))
+		s.recordAddress(client, from, at, time.Second)
+	}
 }
 
 // clusterTime converts a recent reading of this node's clock.

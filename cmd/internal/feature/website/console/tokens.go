@@ -161,6 +161,7 @@ func revoke(v *pageState) error {
 		t, err := call(v, api.RevokeToken, q)
 		if err == nil {
 			v.showSuccess(t.Confirmation, "You have revoked %s.", what)
+			v.adviseTrace(t.Name)
 			v.warnOfMadeTokens("Its holder", t.Made)
 		}
 		return err
@@ -175,6 +176,7 @@ func revoke(v *pageState) error {
 	case len(answer.Revoked) > 0:
 		v.showSuccess(answer.Confirmation, "You have revoked all tokens and sessions of %s: %d in all.",
 			answer.Person, len(answer.Revoked))
+		v.adviseTrace(answer.Person)
 	case answer.SameName != "":
 		v.showError(layout.BadRequest("nothing is revoked, because %s is a CI token and not a person", answer.SameName))
 	default:
@@ -196,4 +198,9 @@ func (v *pageState) warnOfMadeTokens(creator string, made []string) {
 		v.addNotice(layout.Warn, "%s may have the secrets of these CI tokens, which stay valid. "+
 			"Rotate them with the overlap 0, or revoke them: %s", creator, strings.Join(made, ", "))
 	}
+}
+
+// adviseTrace leads to the first question after a leak.
+func (v *pageState) adviseTrace(name string) {
+	v.addNotice(layout.Note, "After a leak, search Downloads for the client %s, to see the addresses that used it.", name)
 }
