@@ -24,11 +24,14 @@ func mirrorThatSends[R any](t *testing.T, response R) string {
 	return mirror.URL
 }
 
+// commandAt returns the arguments that run a command line at a mirror.
+func commandAt(t *testing.T, url, line string) []string {
+	return append(strings.Fields(line), "--server", url, "--token-file", configFileWith(t, "secret"))
+}
+
 func TestOnlyRestrictionsFailWhileANodeLags(t *testing.T) {
 	const named, committed = "node n3 does not have this change", "the change is committed"
-	at := func(url, line string) []string {
-		return append(strings.Fields(line), "--server", url, "--token-file", configFileWith(t, "secret"))
-	}
+	at := func(url, line string) []string { return commandAt(t, url, line) }
 
 	decided := mirrorThatSends(t, api.ShadowedReport{Confirmation: lagging})
 	wantOutput(t, at(decided, "private disown example.com/m"), 1, named, committed)
@@ -41,6 +44,20 @@ func TestOnlyRestrictionsFailWhileANodeLags(t *testing.T) {
 
 	clean := mirrorThatSends(t, api.BlocksReport{Confirmation: lagging})
 	wantOutput(t, at(clean, "blocks --recheck example.com/m"), 0)
+}
+
+func TestRevocationsAndRemovalsFailWhileAnEdgeIsSilent(t *testing.T) {
+	const named, retire = "edge paris does not have this change", "modmirror token revoke paris$"
+	silent := api.Confirmation{SilentEdges: []api.Edge{{Name: "paris", State: api.EdgeSilent}}}
+
+	revoked := mirrorThatSends(t, api.Token{Name: "ci", Confirmation: silent})
+	wantOutput(t, commandAt(t, revoked, "token revoke ci"), 1, named, retire, "modmirror who --client ci$")
+	wantOutput(t, commandAt(t, revoked, "token rotate ci --overlap 0"), 1, named, "^mmt_", "modmirror who --client ci$")
+
+	// Revoking the edge's token would stop its other instance too.
+	partly := api.Confirmation{SilentEdges: []api.Edge{{Name: "paris", State: api.EdgeCurrent, Running: 1, Silent: 1}}}
+	removed := mirrorThatSends(t, api.Removal{Confirmation: partly})
+	wantOutput(t, commandAt(t, removed, "remove example.com/m@v1.0.0 --reason secret --yes"), 1, named, "1 of the 2.*an hour.$")
 }
 
 func TestLogoutFailsWhileANodeLags(t *testing.T) {
