@@ -1,8 +1,10 @@
 package artifact
 
 import (
+	"bytes"
 	"cmp"
 	"fmt"
+	"slices"
 	"time"
 
 	"golang.org/x/mod/module"
@@ -140,6 +142,22 @@ type Listing struct {
 	Listed   time.Time // when the upstream sent Versions; UTC, whole seconds
 	Latest   []byte    // the response to /@latest, as canonical .info JSON
 	LatestAt time.Time // when the upstream sent Latest; UTC, whole seconds
+}
+
+// Merge returns l with the version list and @latest of newer, where present. A difference in
+// timestamps alone does not count as a change.
+func (l Listing) Merge(newer Listing) (merged Listing, changed bool) {
+	merged = l
+	merged.Path = newer.Path
+	if !newer.Listed.IsZero() {
+		changed = l.Listed.IsZero() || !slices.Equal(l.Versions, newer.Versions)
+		merged.Versions, merged.Listed = newer.Versions, newer.Listed
+	}
+	if !newer.LatestAt.IsZero() {
+		changed = changed || l.LatestAt.IsZero() || !bytes.Equal(l.Latest, newer.Latest)
+		merged.Latest, merged.LatestAt = newer.Latest, newer.LatestAt
+	}
+	return merged, changed
 }
 
 // Change is one entry in the catalog's sequence of manifest changes. For a given Seq, all nodes

@@ -39,6 +39,39 @@ func OpenTreeHead(v note.Verifier, msg []byte) (tlog.Tree, error) {
 	return tree, nil
 }
 
+// CheckConsistency returns an error unless tree, the tree of h, is proven consistent with last, the
+// newest committed tree of the database db.
+func (h NewHead) CheckConsistency(db string, tree, last tlog.Tree, hasLast bool) error {
+	if tree.N == 0 {
+		return fmt.Errorf("tree head of %s without any record: %w", db, ErrVerification)
+	}
+
+	if !hasLast {
+		if h.Base != 0 {
+			return fmt.Errorf("tree head of %s builds on %d records, but none is committed: %w", db, h.Base, ErrStale)
+		}
+		if len(h.Proof) != 0 {
+			return fmt.Errorf("first tree head of %s must not have a consistency proof: %w", db, ErrVerification)
+		}
+		return nil
+	}
+
+	if h.Base != last.N {
+		return fmt.Errorf("tree head of %s builds on %d records, but the newest committed one has %d: %w",
+			db, h.Base, last.N, ErrStale)
+	}
+	older, newer := last, tree
+	if tree.N < last.N {
+		older, newer = tree, last
+	}
+	if err := tlog.CheckTree(h.Proof, newer.N, newer.Hash, older.N, older.Hash); err != nil {
+		return fmt.Errorf("tree head of %s with %d records and root %v is not proven consistent with "+
+			"the committed one with %d records and root %v: %v: %w",
+			db, tree.N, tree.Hash, last.N, last.Hash, err, ErrVerification)
+	}
+	return nil
+}
+
 // Fork proves that a checksum database's key has signed two contradictory tree heads. Checking it
 // needs only the database's public key.
 type Fork struct {

@@ -69,7 +69,8 @@ func (s checksums) applyHead(c HeadCommand) (Result, error) {
 	if err != nil {
 		return Result{}, err
 	}
-	if err := checkConsistency(c, tree, last, ok); err != nil {
+	head := artifact.NewHead{Base: c.Base, Proof: c.Proof}
+	if err := head.CheckConsistency(c.Database, tree, last.Tree, ok); err != nil {
 		return Result{Err: err}, nil
 	}
 
@@ -78,39 +79,6 @@ func (s checksums) applyHead(c HeadCommand) (Result, error) {
 		return Result{}, err
 	}
 	return Result{}, s.putHead(c.Database, headRow{Tree: tree, stamp: stamp, note: c.Note})
-}
-
-// checkConsistency returns an error unless the new tree is consistent with last, the newest head.
-func checkConsistency(c HeadCommand, tree tlog.Tree, last headRow, hasLast bool) error {
-	if tree.N == 0 {
-		return fmt.Errorf("tree head of %s without any record: %w", c.Database, artifact.ErrVerification)
-	}
-
-	if !hasLast {
-		if c.Base != 0 {
-			return fmt.Errorf("tree head of %s builds on %d records, but none is committed: %w",
-				c.Database, c.Base, artifact.ErrStale)
-		}
-		if len(c.Proof) != 0 {
-			return fmt.Errorf("first tree head of %s must not have a consistency proof: %w",
-				c.Database, artifact.ErrVerification)
-		}
-		return nil
-	}
-
-	if c.Base != last.N {
-		return fmt.Errorf("tree head of %s builds on %d records, but the newest committed one has %d: %w",
-			c.Database, c.Base, last.N, artifact.ErrStale)
-	}
-	older, newer := last.Tree, tree
-	if tree.N < last.N {
-		older, newer = tree, last.Tree
-	}
-	if err := tlog.CheckTree(c.Proof, newer.N, newer.Hash, older.N, older.Hash); err != nil {
-		return fmt.Errorf("tree head of %s with %d records and root %v is not proven consistent with the committed one with %d records and root %v: %v: %w",
-			c.Database, tree.N, tree.Hash, last.N, last.Hash, err, artifact.ErrVerification)
-	}
-	return nil
 }
 
 // maxForks limits how many unacknowledged forks are stored per checksum database. A single one is

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"slices"
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/codec"
@@ -50,7 +49,7 @@ func (c *DB) KnowsListing(ctx context.Context, l artifact.Listing) (known bool, 
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return false, err
 	}
-	_, changed := mergeListing(have, l)
+	_, changed := have.Merge(l)
 	return !changed, nil
 }
 
@@ -91,7 +90,7 @@ func (tx Tx) applyListing(l artifact.Listing) (Result, error) {
 	if err != nil {
 		return Result{}, err
 	}
-	merged, changed := mergeListing(old, l)
+	merged, changed := old.Merge(l)
 	if !changed {
 		return Result{}, nil
 	}
@@ -103,20 +102,4 @@ func (tx Tx) applyListing(l artifact.Listing) (Result, error) {
 
 	tx.moduleEpochs.begin(l.Path)
 	return Result{Listed: l.Path}, tx.bucket(bucketListings).Put([]byte(l.Path), v)
-}
-
-// mergeListing updates the old listing with the version list and @latest from l, where present. A
-// difference in timestamps alone does not count as a change.
-func mergeListing(old, l artifact.Listing) (merged artifact.Listing, changed bool) {
-	merged = old
-	merged.Path = l.Path
-	if !l.Listed.IsZero() {
-		changed = old.Listed.IsZero() || !slices.Equal(old.Versions, l.Versions)
-		merged.Versions, merged.Listed = l.Versions, l.Listed
-	}
-	if !l.LatestAt.IsZero() {
-		changed = changed || old.LatestAt.IsZero() || !bytes.Equal(old.Latest, l.Latest)
-		merged.Latest, merged.LatestAt = l.Latest, l.LatestAt
-	}
-	return merged, changed
 }

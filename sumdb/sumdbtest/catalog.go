@@ -175,23 +175,9 @@ func (c *Catalog) CommitTreeHead(ctx context.Context, db string, msg []byte, bas
 		return fmt.Errorf("told to lose: %w", artifact.ErrStale)
 	}
 	newest, hasHead := c.newestSize[db]
-	if newest != base {
-		return fmt.Errorf("base %d, newest %d: %w", base, newest, artifact.ErrStale)
-	}
-
-	root := c.heads[db][newest].tree.Hash
-	switch {
-	case !hasHead:
-		if len(proof) > 0 {
-			return fmt.Errorf("first head with a proof: %w", artifact.ErrVerification)
-		}
-	case tree.N > newest:
-		err = tlog.CheckTree(proof, tree.N, tree.Hash, newest, root)
-	default:
-		err = tlog.CheckTree(proof, newest, root, tree.N, tree.Hash)
-	}
-	if err != nil {
-		return fmt.Errorf("%v: %w", err, artifact.ErrVerification)
+	head := artifact.NewHead{Base: base, Proof: proof}
+	if err := head.CheckConsistency(db, tree, c.heads[db][newest].tree, hasHead); err != nil {
+		return err
 	}
 
 	msg = slices.Clone(msg)

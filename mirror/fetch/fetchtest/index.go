@@ -280,17 +280,12 @@ func (x *MemIndex) PublishListing(_ context.Context, l artifact.Listing) error {
 			return err
 		}
 	}
-	known := x.state.Listings[l.Path]
-	known.Path = l.Path
-	if !l.Listed.IsZero() {
-		known.Versions, known.Listed = l.Versions, l.Listed
-	}
-	if !l.LatestAt.IsZero() {
-		known.Latest, known.LatestAt = l.Latest, l.LatestAt
-	}
-	x.state.Listings[l.Path] = known
+
 	x.state.Publishes++
-	x.Epoch.Add(1)
+	if merged, changed := x.state.Listings[l.Path].Merge(l); changed {
+		x.state.Listings[l.Path] = merged
+		x.Epoch.Add(1)
+	}
 	return nil
 }
 
