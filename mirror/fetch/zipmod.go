@@ -2,6 +2,7 @@ package fetch
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"time"
@@ -19,6 +20,10 @@ import (
 const (
 	modSearchInterval = time.Second      // between searches for zips without a go.mod
 	modRetryInterval  = 10 * time.Minute // replaces it after a failure
+
+	modCursorFile = "gomods.json"
+	maxModCursor  = 64 << 10 // size limit of modCursorFile, in bytes
+	modCursorStep = 1000     // changes between two writes of modCursorFile
 )
 
 // getModOfStoredZip returns an unpublished go.mod whose zip is published.
@@ -91,46 +96,84 @@ func (f *Fetcher) ingestModOfZip(ctx context.Context, man artifact.Manifest) (ar
 	return man, nil
 }
 
+// modCursor is the position of the search for zips without a go.mod. It only saves work: reading a
+// large catalog again takes seconds.
+type modCursor struct {
+	Catalog string `json:"catalog"`
+	Next    int64  `json:"next"` // the first change that may need a go.mod
+}
+
 // StoreMissingMods stores the go.mod of each zip that lacks one, until ctx is done. Lists and pages
 // need these files before any client requests them. Only the leader does this work.
-func (f *Fetcher) StoreMissingMods(ctx context.Context, isLeader func() bool) {
-	var next int64
+//
+// The search resumes after a restart with the same catalogID. That value must change whenever the
+// node could see other changes at the same sequence numbers.
+func (f *Fetcher) StoreMissingMods(ctx context.Context, catalogID string, isLeader func() bool) {
+	saved := f.readModCursor(catalogID)
+	next := saved.Next
 	for task.Sleep(ctx, modSearchInterval) {
 		if !isLeader() {
 			continue
 		}
 
-		end, ok := f.storeModsFrom(ctx, next)
-		if ok {
-			next = end
-		} else {
+		var ok bool
+		next, ok = f.storeModsFrom(ctx, next)
+		if next >= saved.Next+modCursorStep {
+			saved.Next = next
+			f.writeModCursor(saved)
+		}
+		if !ok {
 			task.Sleep(ctx, modRetryInterval)
 		}
 	}
 }
 
-// storeModsFrom handles the changes from a sequence number on, and returns the number that follows
-// them. If ok is false, another attempt may store more files.
-func (f *Fetcher) storeModsFrom(ctx context.Context, seq int64) (end int64, ok bool) {
-	end, ok = seq, true
+// readModCursor returns the start of the catalog unless a usable cursor is stored.
+func (f *Fetcher) readModCursor(catalogID string) modCursor {
+	var c modCursor
+	if err := f.config.Store.ReadJSON(modCursorFile, maxModCursor, &c); err == nil && c.Catalog == catalogID {
+		return c
+	}
+	return modCursor{Catalog: catalogID}
+}
+
+func (f *Fetcher) writeModCursor(c modCursor) {
+	b, err := json.Marshal(c)
+	if err == nil {
+		err = f.config.Store.WriteFile(modCursorFile, b)
+	}
+	if err != nil {
+		f.config.Log.Debug("cannot save the position of the search for missing go.mod files", "err", err)
+	}
+}
+
+// storeModsFrom handles the changes from a sequence number on, and returns the number at which to
+// continue. If ok is false, that change has failed, and another attempt may store more files.
+func (f *Fetcher) storeModsFrom(ctx context.Context, seq int64) (next int64, ok bool) {
+	next, ok = seq, true
 	for change, err := range f.config.Changes.Changes(ctx, seq) {
 		if err != nil { // the catalog reports its own damage
 			ok = false
 			continue
 		}
 
-		end = change.Seq + 1
-		man := change.Manifest
-		if man.Zip.IsZero() || !man.Mod.IsZero() {
-			continue
-		}
-
-		req := artifact.Request{Op: artifact.OpArtifact, Module: man.Module, Kind: artifact.Mod}
-		if err := f.Ensure(trace.Background(ctx, "prefetch"), req); artifact.IsFailure(err) {
+		if err := f.storeModOf(ctx, change.Manifest); artifact.IsFailure(err) {
+			mv := change.Manifest.Module
 			f.config.Log.Debug("cannot store the go.mod of a stored zip yet",
-				"module", man.Module.Path, "version", man.Module.Version, "err", err)
+				"module", mv.Path, "version", mv.Version, "err", err)
 			ok = false
 		}
+		if ok {
+			next = change.Seq + 1
+		}
 	}
-	return end, ok
+	return next, ok
+}
+
+func (f *Fetcher) storeModOf(ctx context.Context, man artifact.Manifest) error {
+	if man.Zip.IsZero() || !man.Mod.IsZero() {
+		return nil
+	}
+	req := artifact.Request{Op: artifact.OpArtifact, Module: man.Module, Kind: artifact.Mod}
+	return f.Ensure(trace.Background(ctx, "prefetch"), req)
 }

@@ -2,6 +2,7 @@ package gate_test
 
 import (
 	"context"
+	"fmt"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -145,7 +146,7 @@ func TestLeaderStoresMissingGoMods(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		elected := time.Now().Add(time.Hour)
-		go n.Parts.Fetcher.StoreMissingMods(ctx, func() bool { return time.Now().After(elected) })
+		go n.Parts.Fetcher.StoreMissingMods(ctx, "catalog", func() bool { return time.Now().After(elected) })
 
 		time.Sleep(time.Hour)
 		if isHeld() {
@@ -158,6 +159,41 @@ func TestLeaderStoresMissingGoMods(t *testing.T) {
 		time.Sleep(time.Hour)
 		if !isHeld() {
 			t.Error("the leader has not stored the go.mod after a failed commit")
+		}
+	})
+}
+
+func TestSearchForMissingGoModsResumesAfterARestart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := rig.NewCluster(t, 1)
+		n := c.Nodes[0]
+		n.Want(rig.ZipPath, 200, "")
+		c.Set(func() {
+			for seq := len(n.AppliedChanges); seq < 1100; seq++ {
+				change := artifact.Change{Seq: int64(seq)}
+				change.Manifest.Module.Path = fmt.Sprint("example.com/m", seq)
+				n.AppliedChanges = append(n.AppliedChanges, change)
+			}
+		})
+		search := func(catalogID string) (isHeld bool) {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			n.Parts.Fetcher.StoreMissingMods(ctx, catalogID, func() bool { return true })
+			return n.Index.State().Manifests[rig.HelloV].IsHeld()
+		}
+
+		search("first")
+		rig.DropGoMod(t, n.Index, rig.HelloV)
+		c.Set(func() { n.AppliedChanges[0].Manifest.Mod = artifact.Ref{} })
+		if search("first") {
+			t.Fatal("the search has read the same catalog again")
+		}
+
+		c.Set(func() { c.Quorum = false })
+		search("second")
+		c.Set(func() { c.Quorum = true })
+		if !search("second") {
+			t.Error("the search has skipped a change of another catalog, or one that had failed")
 		}
 	})
 }
