@@ -66,6 +66,7 @@ func TestWhichResponsesAreCompressed(t *testing.T) {
 		"a client refusing gzip": {page, "gzip;q=0, *", false},
 		"an event stream":        {s.CompressingHandler(sendAs("text/event-stream")), "gzip", false},
 		"a file of a module":     {s.CompressingHandler(sendAs("text/plain; charset=utf-8")), "gzip", false},
+		"a zip":                  {s.CompressingHandler(sendAs("application/zip")), "gzip", false},
 		"a page with a secret":   {s.Handler(sendAs(htmlType)), "gzip", false},
 	} {
 		body, compressed := fetchEncoded(t, c.handler, c.accepts)
@@ -101,4 +102,20 @@ func TestSlowClientsHoldABoundedNumberOfCompressors(t *testing.T) {
 			t.Error("the page is not compressed after the slow clients have finished")
 		}
 	})
+}
+
+func TestEventsAreFlushedThroughOtherWrappers(t *testing.T) {
+	for _, accepts := range []string{"gzip", ""} {
+		r, sent := httptest.NewRequest("GET", "/", nil), httptest.NewRecorder()
+		r.Header.Set("Accept-Encoding", accepts)
+		New(Config{}).CompressingHandler(func(w http.ResponseWriter, _ *http.Request) error {
+			w.Header().Set("Content-Type", "text/event-stream")
+			io.WriteString(w, "event")
+			err := http.NewResponseController(w).Flush()
+			if err != nil || !sent.Flushed || sent.Body.String() != "event" {
+				t.Errorf("accepting %q: flushed = %v with %q and %v, want the event", accepts, sent.Flushed, sent.Body, err)
+			}
+			return nil
+		}).ServeHTTP(&countingWriter{ResponseWriter: sent}, r)
+	}
 }
