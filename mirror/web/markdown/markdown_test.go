@@ -36,6 +36,8 @@ func TestRender(t *testing.T) {
 		"comment":          {"<!-- <b> -->\na", `<p>a</p>`},
 		"script":           {"<script>alert(1)</script>\na", `<p>a</p>`},
 		"tag as a word":    {"a <title> b", `<p>a  b</p>`},
+		"tags after it":    {"a <title> *b*", `<p>a  <em>b</em></p>`},
+		"tags in a script": {"<script>if (a <b) f('<i>')</script>\nc", `<p>c</p>`},
 		"stray end tags":   {"</div></section><li><td>a<div>", `a<div></div>`},
 	} {
 		if got := strings.ReplaceAll(string(Render(c[0], options).HTML), "\n", ""); got != c[1] {
