@@ -14,7 +14,7 @@ BENCH_TEST = MODMIRROR_BENCH_BINARY=$(CURDIR)/bin/modmirror $(GO_TEST) -tags ben
 bench: linux build $(if $(BENCH),$(if $(findstring bucket,$(BENCH)),versitygw) $(if $(findstring zones,$(BENCH)),strace),versitygw strace) ## measure against nginx; BENCH=zips measures one part
 	VERSITYGW=$(CURDIR)/bin/versitygw $(BENCH_TEST) -timeout 75m -run '^TestBench$$/($(BENCH))$(if $(MEMORY),/$(MEMORY))' ./cmd/e2e/bench
 
-bench-cluster: linux build ## three nodes on loopback against a single one; BENCH=loss measures one part
+bench-cluster: linux build ## reads from three nodes on loopback while the leader is killed
 	$(BENCH_TEST) -timeout 60m -run '^TestBenchCluster$$/($(BENCH))' ./cmd/e2e/bench
 
 bench-backup: linux build ## backup and restore, against cp -r of the same files

@@ -162,7 +162,7 @@ func (b *bench) publishUsual(t *testing.T, dir string, db *replicatetest.Databas
 	}
 	modules := make([]replicatetest.Module, count)
 	for i := range modules {
-		v := nth(manyVersions + i)
+		v := nth(i)
 		head := "module " + v.Path + "\n\ngo 1.26\n\n// " + fmt.Sprint(i)
 		modules[i] = db.AddModule(v.Path, v.Version, head+strings.Repeat("x", usualMod-len(head)-1)+"\n")
 		origin := fmt.Sprintf(`{"Version":"%s","Time":"2024-05-06T07:08:09Z","Origin":{"VCS":"git","URL":"https://%s"}}`, v.Version, v.Path)

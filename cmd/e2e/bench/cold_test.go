@@ -116,61 +116,6 @@ func delayed(t *testing.T, origin string, delay time.Duration) string {
 	return "http://" + ln.Addr().String()
 }
 
-// crowd measures 64 clients that request the same large, new zip at once.
-func (b *bench) crowd(t *testing.T) {
-	path, size, err := b.nearest(64e6)
-	if err != nil {
-		t.Fatal(err)
-	}
-	var took, memory, fetches [2]harness.Samples // of the baseline and of modmirror
-	for round := range b.coldRounds() {
-		for i, start := range []startFunc{b.startCache, b.startFresh} {
-			seconds, mb, n, err := b.crowdOnce(t, start, path, size, fmt.Sprint("crowd-", i, "-", round))
-			if err != nil {
-				t.Fatal(err)
-			}
-			took[i], memory[i], fetches[i] = append(took[i], seconds), append(memory[i], mb), append(fetches[i], n)
-		}
-	}
-	name := "64 cold GETs of a zip of " + harness.Number(float64(size)/1e6) + " MB"
-	b.add(harness.Row{What: name + ", s (peer: proxy_cache)", Peer: took[0], Mirror: took[1], Aim: ratioAtMost(1.5)})
-	b.add(harness.Row{What: name + ", fetches upstream", Peer: fetches[0], Mirror: fetches[1], Aim: exactly(1)})
-	b.add(harness.Row{What: name + ", peak RSS MB", Peer: memory[0], Mirror: memory[1], Aim: harness.LessThan(100)})
-}
-
-func (b *bench) crowdOnce(t *testing.T, start startFunc, path string, size int64, name string) (seconds, peak, fetches float64, err error) {
-	t.Helper()
-	origin, err := startNginx(b.ctx, "static", filepath.Join(b.work, name+"-origin"), b.tree, "")
-	if err != nil {
-		return 0, 0, 0, err
-	}
-	defer func() { err = errors.Join(err, origin.stop()) }()
-	s, err := start(origin.counted, name)
-	if err != nil {
-		return 0, 0, 0, err
-	}
-	defer func() { err = errors.Join(err, s.stop()) }()
-	syscall.Sync()
-	ctx, cancel := context.WithTimeout(b.ctx, 2*time.Minute)
-	defer cancel()
-	client := &http.Client{Transport: &http.Transport{DisableCompression: true}}
-	defer client.CloseIdleConnections()
-	g, ctx := errgroup.WithContext(ctx)
-	begin := time.Now()
-	for range 64 {
-		g.Go(func() error { return swallow(ctx, client, s.url+path, size) })
-	}
-	if err := g.Wait(); err != nil {
-		return 0, 0, 0, err
-	}
-	seconds = time.Since(begin).Seconds()
-	n, err := origin.requests(path)
-	if err != nil {
-		return 0, 0, 0, err
-	}
-	return seconds, b.memory(t, s, "VmHWM"), float64(n), nil
-}
-
 // swallow downloads url and checks that the body has size bytes.
 func swallow(ctx context.Context, client *http.Client, url string, size int64) error {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
