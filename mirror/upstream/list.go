@@ -249,8 +249,8 @@ func (l *List) read(ctx context.Context, kind, path, file string, limit int64) (
 	})
 
 	// Another mirror has an outage. Its answer must expire at once, or new versions would stay
-	// hidden here afterwards. Older releases send only the second header.
-	if q.header.Get(artifact.StaleHeader) == "true" || q.header.Get("Modmirror-Outage") == "true" {
+	// hidden here afterwards.
+	if q.header.Get(artifact.StaleHeader) == "true" {
 		artifact.NoteStaleness(ctx, artifact.Relayed)
 	}
 	return b, err

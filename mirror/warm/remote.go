@@ -58,10 +58,6 @@ func (m Remote) sums(ctx context.Context, mv module.Version) (s sums, err error)
 func (m Remote) packages(ctx context.Context, mv module.Version) (all packages, err error) {
 	const maxJSON = 16 * maxPackageList
 	b, err := m.read(ctx, packagesURL(mv), maxJSON)
-	switch statusOf(err) {
-	case http.StatusBadRequest, http.StatusNotFound, http.StatusMethodNotAllowed: // an older release
-		return nil, nil
-	}
 	if err != nil {
 		return nil, err
 	}

@@ -1,7 +1,6 @@
 package warm
 
 import (
-	"context"
 	"net/http"
 	"os"
 	"slices"
@@ -205,17 +204,5 @@ func TestCheckoutAsksForNothingLocal(t *testing.T) {
 	isOther := func(p string) bool { return !strings.HasPrefix(p, "/x.example/tool/") }
 	if len(got) == 0 || slices.ContainsFunc(got, isOther) || len(r.Problems) > 0 {
 		t.Errorf("requested %v and got %+v, want only x.example/tool", got, r)
-	}
-}
-
-func TestMirrorThatListsNoPackages(t *testing.T) {
-	for _, status := range []int{http.StatusBadRequest, http.StatusNotFound, http.StatusMethodNotAllowed} {
-		send := func(context.Context, string, http.Header) (*http.Response, error) {
-			return &http.Response{StatusCode: status, Body: http.NoBody}, nil
-		}
-		mv := module.Version{Path: "x.example/tool", Version: "v1.0.0"}
-		if all, err := (Remote{Send: send}).packages(t.Context(), mv); all != nil || err != nil {
-			t.Errorf("status %d: got %v, %v; want unknown packages and no error", status, all, err)
-		}
 	}
 }

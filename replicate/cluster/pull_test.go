@@ -147,7 +147,7 @@ func (g *relayRig) check(what, from string, err error, want string, asked ...str
 func TestFetchWithinTheZone(t *testing.T) {
 	g := newRelayRig(t)
 	s := g.node("S", "here", other{has: yes})
-	r := g.node("R", "here", other{has: no, relay: func(relayRequest) (any, error) { return relayAnswer{Here: true}, nil }})
+	r := g.node("R", "here", other{has: no, relay: func(relayRequest) (any, error) { return []byte{}, nil }})
 	far := g.node("F", "there", other{has: yes})
 	from, err := g.fetch(g.want, Route{Siblings: []peer.Member{s}, Relays: []peer.Member{r}, Far: []peer.Member{far}})
 	g.check("a sibling has it", from, err, "S", "GET S")
@@ -160,7 +160,7 @@ func TestFetchWithinTheZone(t *testing.T) {
 			t.Errorf("the relay is asked %+v", q)
 		}
 		here.Store(true)
-		return relayAnswer{Here: true}, nil
+		return []byte{}, nil
 	}})
 	far = g.node("F", "there", other{has: yes})
 	from, err = g.fetch(g.want, Route{Siblings: []peer.Member{s}, Relays: []peer.Member{r}, Far: []peer.Member{far}})
@@ -173,16 +173,14 @@ func TestFetchWithinTheZone(t *testing.T) {
 // If a relay fails, the next one takes over, and finally this node itself.
 func TestRelayFails(t *testing.T) {
 	for what, relay := range map[string]func(relayRequest) (any, error){
-		"no room":   func(relayRequest) (any, error) { return nil, artifact.ErrNoSpace },
-		"cut off":   func(relayRequest) (any, error) { return nil, artifact.ErrUnavailable },
-		"not there": func(relayRequest) (any, error) { return relayAnswer{}, nil },
-		"draining":  func(relayRequest) (any, error) { return nil, errDraining },
-		"rubbish":   func(relayRequest) (any, error) { return []byte("yes"), nil },
-		"it lied":   func(relayRequest) (any, error) { return relayAnswer{Here: true}, nil },
+		"no room":  func(relayRequest) (any, error) { return nil, artifact.ErrNoSpace },
+		"cut off":  func(relayRequest) (any, error) { return nil, artifact.ErrUnavailable },
+		"draining": func(relayRequest) (any, error) { return nil, errDraining },
+		"it lied":  func(relayRequest) (any, error) { return []byte{}, nil },
 	} {
 		g := newRelayRig(t)
 		bad := g.node("BAD", "here", other{has: no, relay: relay})
-		good := g.node("GOOD", "here", other{has: yes, relay: func(relayRequest) (any, error) { return relayAnswer{Here: true}, nil }})
+		good := g.node("GOOD", "here", other{has: yes, relay: func(relayRequest) (any, error) { return []byte{}, nil }})
 		far := g.node("F", "there", other{has: yes})
 		if from, err := g.fetch(g.want, Route{Relays: []peer.Member{bad, good}, Far: []peer.Member{far}}); err != nil || from != "node GOOD" {
 			t.Errorf("%s: from %q, %v, not from the next relay", what, from, err)
@@ -214,7 +212,7 @@ func TestRelayIsHurried(t *testing.T) {
 		}
 		close(again)
 		here.Store(true)
-		return relayAnswer{Here: true}, nil
+		return []byte{}, nil
 	}})
 	from, err := g.fetch(g.want, Route{Relays: []peer.Member{r}, Far: []peer.Member{g.node("F", "there", other{has: yes})}})
 	g.check("hurried", from, err, "R", "bring R", "bring R", "GET R")
@@ -246,7 +244,7 @@ func TestRelayFindsNothing(t *testing.T) {
 func TestRelayAsksNoRelay(t *testing.T) {
 	g := newRelayRig(t)
 	g.want.Relayed = true
-	r := g.node("R", "here", other{has: no, relay: func(relayRequest) (any, error) { return relayAnswer{Here: true}, nil }})
+	r := g.node("R", "here", other{has: no, relay: func(relayRequest) (any, error) { return []byte{}, nil }})
 	s := g.node("S", "here", other{has: no})
 	from, err := g.fetch(g.want, Route{Siblings: []peer.Member{s}, Relays: []peer.Member{r}, Far: []peer.Member{g.node("F", "there", other{has: yes})}})
 	g.check("a relay", from, err, "F", "GET R", "GET S", "GET F")
@@ -264,7 +262,7 @@ func TestFetchWaitsForWhatArrives(t *testing.T) {
 			t.Error("it is asked to bring what it receives already")
 		}
 		here.Store(true)
-		return relayAnswer{Here: true}, nil
+		return []byte{}, nil
 	}})
 	from, err := g.fetch(g.want, Route{Siblings: []peer.Member{s}, Far: []peer.Member{g.node("F", "there", other{has: yes})}})
 	g.check("it arrives there", from, err, "ARRIVING", "GET ARRIVING", "ask ARRIVING", "GET ARRIVING")
@@ -277,7 +275,7 @@ func TestWhoeverWaitsHurriesWhatArrives(t *testing.T) {
 		g := newRelayRig(t)
 		b := artifact.NewBackground()
 		a, _ := g.fetcher.arrivals.begin(t.Context(), g.want.Ref.Digest, b)
-		q, err := json.Marshal(relayRequest{Digest: g.want.Ref.Digest.String(), Size: g.want.Ref.Size, Background: background, Wait: true})
+		q, err := json.Marshal(relayRequest{Digest: g.want.Ref.Digest.String(), Size: g.want.Ref.Size, Background: background})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -89,9 +89,9 @@ func TestInterruptedBackupSaysWhetherItResumes(t *testing.T) {
 	}
 }
 
-func TestListExplainsAnOlderMirror(t *testing.T) {
+func TestListExplainsA404(t *testing.T) {
 	mirror := httptest.NewServer(http.NotFoundHandler())
 	defer mirror.Close()
 
-	wantOutput(t, []string{"list", "--server", mirror.URL, "--token-file", configFileWith(t, "t")}, 1, "older release")
+	wantOutput(t, []string{"list", "--server", mirror.URL, "--token-file", configFileWith(t, "t")}, 1, "URL is wrong")
 }

@@ -111,8 +111,8 @@ func listModules(ctx context.Context, from api.Transport, query api.ModuleQuery)
 	for {
 		page, err := api.ListModules.Call(ctx, from, query)
 		if errors.As(err, new(client.NotFoundError)) {
-			return all, errors.New("the mirror cannot list its modules (404): the node is starting or runs an older " +
-				"release, or the URL is wrong; modmirror status shows which")
+			return all, errors.New("the mirror cannot list its modules (404): the node is starting, " +
+				"or the URL is wrong; modmirror status shows which")
 		}
 		if err != nil {
 			return all, err

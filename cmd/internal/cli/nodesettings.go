@@ -100,12 +100,9 @@ func findLocalNode(fs *pflag.FlagSet, warnings io.Writer) *localNode {
 	}
 
 	started, err := r.ReadStarted()
-	if started == nil {
-		why := "it runs an older release"
-		if err != nil {
-			why = client.WithSudoHint(err).Error()
-		}
-		fmt.Fprintf(warnings, "warning: the flags and variables of the node at %s are unknown: %s\n", r.Server, why)
+	if err != nil {
+		fmt.Fprintf(warnings, "warning: the flags and variables of the node at %s are unknown: %v\n",
+			r.Server, client.WithSudoHint(err))
 		return nil
 	}
 	return &localNode{Node: *r, started: started}

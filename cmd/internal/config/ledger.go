@@ -80,7 +80,7 @@ func (p *Period) Type() string { return "duration" }
 func (p *Period) String() string { return units.FormatDuration(time.Duration(*p)) }
 
 // keepFlag is the value of --ledger-keep. Unlike [Period], it accepts the ambiguous unit M (months
-// or minutes), because an earlier release (commit 2bacdab) did.
+// or minutes), because configuration files in use have it.
 type keepFlag struct {
 	*Period
 	warnings []string

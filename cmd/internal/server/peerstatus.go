@@ -112,7 +112,7 @@ func (r *reporter) describeFetching(s *cluster.Status) {
 		s.Silent = printable.Truncate(err.Error(), printable.MaxText)
 	}
 
-	// Peers should avoid a slow node. Older releases ignore the Slow field, so clear Fetches too.
+	// Peers should avoid a slow node. For public modules, they decide by Fetches.
 	if err := n.cluster.Speed.Slow(); err != nil {
 		s.LastResort = s.Fetches || s.Silent != ""
 		s.Fetches = false

@@ -20,7 +20,6 @@ metadata:
   annotations: {{- include "modmirror.backupHistory" . | nindent 4 }}
 data:
   MAINTENANCE_PODS: {{ join " " $pods | quote }}
-  MAINTENANCE_COMMAND: pause # for the pods of chart 0.10.0, which can restart during an upgrade
 {{- with $pod := $maintenance.restoreTo }}
 {{- if not (has $pod $pods) }}{{ fail (printf "maintenance.restoreTo is %s, which is not in maintenance.pods; add it there, or use --set maintenance.restoreTo=" $pod) }}{{ end }}
 ---

@@ -113,7 +113,6 @@ spec:
         {{- end }}
       env:
         # With the exit code 1, the node would never start, and a retry would replace the report in the log.
-        # This is a variable, because the image of 0.10.0 rejects the flag.
         - {name: MODMIRROR_ALLOW_LOSS, value: "true"}
         {{- range .Values.env }}
         - {{ toJson . }}

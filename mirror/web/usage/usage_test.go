@@ -73,7 +73,7 @@ func TestDowntimeIsAGapInTheSavedHistory(t *testing.T) {
 
 func TestFailingPeerIsMissingAndCostsLittleTime(t *testing.T) {
 	hang := func(ctx context.Context, _ Cursor) (Report, error) { <-ctx.Done(); return Report{}, ctx.Err() }
-	old := func(context.Context, Cursor) (Report, error) { return Report{}, ErrOldRelease }
+	starting := func(context.Context, Cursor) (Report, error) { return Report{}, ErrStarting }
 
 	for reason, test := range map[string]struct {
 		peer Peer
@@ -81,7 +81,7 @@ func TestFailingPeerIsMissingAndCostsLittleTime(t *testing.T) {
 	}{
 		"is unreachable":       {Peer{Ask: hang}, 0},
 		"has not reported yet": {Peer{Ask: hang, Reachable: true}, patience},
-		ErrOldRelease.Error():  {Peer{Ask: old, Reachable: true}, 0},
+		ErrStarting.Error():    {Peer{Ask: starting, Reachable: true}, 0},
 	} {
 		t.Run(reason, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -14,8 +14,8 @@ type Started struct {
 	Config string `json:"config,omitempty"` // absolute path of the configuration file, if any
 	// Settings holds the values that were set by flags and MODMIRROR_ environment variables.
 	Settings  []Setting `json:"settings"`
-	Variables []Setting `json:"variables"`      // other relevant variables, such as HTTPS_PROXY
-	User      *User     `json:"user,omitempty"` // nil if the node runs an older release
+	Variables []Setting `json:"variables"` // other relevant variables, such as HTTPS_PROXY
+	User      *User     `json:"user,omitempty"`
 
 	// OtherUser is set by [Node.ReadStarted] if the node runs neither as root nor as the current
 	// user.
@@ -39,15 +39,14 @@ type Setting struct {
 	Hidden bool   `json:"hidden,omitempty"` // whether a credential was removed from Values
 }
 
-// ReadStarted reads the node's startup settings from its run file. It returns nil if the node runs
-// an older release that does not record them.
+// ReadStarted reads the node's startup settings from its run file.
 func (n Node) ReadStarted() (*Started, error) {
 	path := filepath.Join(n.DataDir, FileName)
 	full, err := read(path, trustDirOwner)
-	if err != nil || full.Started == nil {
+	if err != nil {
 		return nil, err
 	}
-	if full.Server != n.Server {
+	if full.Server != n.Server || full.Started == nil {
 		return nil, fmt.Errorf("%s belongs to another node", path)
 	}
 

@@ -75,7 +75,7 @@ func (p Place) Name() string {
 	case Feed:
 		return feedPrefix + p.Digest.String()
 	case Refusals:
-		// Release 0.10.0 rejects a bundle with an unknown name, but ignores a feed without rules.
+		// No feed has this digest.
 		return feedPrefix + artifact.Digest{}.String()
 	}
 	return ""

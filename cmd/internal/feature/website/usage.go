@@ -101,7 +101,7 @@ func (p usagePeer) Call(ctx context.Context, method, path string, body []byte) (
 
 	body, _, err = cluster.ReadAnswer(resp)
 	if resp.StatusCode == http.StatusNotFound {
-		return nil, usage.ErrOldRelease
+		return nil, usage.ErrStarting
 	}
 	return body, err
 }

@@ -132,7 +132,9 @@ func (z *zipStream) seekToData() error {
 	if len(reason) > 0 {
 		err := fmt.Errorf("the mirror no longer serves it: %s", printable.Text(string(reason)))
 		var a answer
-		_ = json.NewDecoder(z.in).Decode(&a) // older releases send only the reason
+		if err := json.NewDecoder(z.in).Decode(&a); err != nil {
+			return truncationError(err)
+		}
 		return a.markRetryable(err)
 	}
 

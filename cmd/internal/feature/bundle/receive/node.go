@@ -91,15 +91,7 @@ func (n *node) importRules(ctx context.Context, p *part, offer bundle.RuleOffer)
 func (n *node) importRefusals(ctx context.Context, p *part, offer bundle.RefusalsOffer) error {
 	confirmation, err := call(ctx, n, bundle.ImportRefusals, offer)
 	p.reportLagging(confirmation)
-	if !errors.As(err, new(client.NotFoundError)) {
-		return err
-	}
-
-	// The node runs 0.10.0, which can import everything else.
-	if !offer.Refusals.IsEmpty() {
-		p.reportProblem(importer.Failed, "removals and malware blocks", "the node is too old for them; upgrade it")
-	}
-	return nil
+	return err
 }
 
 func (n *node) importFeed(ctx context.Context, b *bundle.Bundle, feed bundle.Place) error {
