@@ -227,14 +227,13 @@ func (s *site) addToken(name string, flags ...string) string {
 // startBalancers runs the files of deploy/balancer. Each balancer knows all nodes.
 func (s *site) startBalancers() {
 	pem, key := filepath.Join(s.Dir, "server.pem"), filepath.Join(s.Dir, "server.key")
-	s.check(os.Link(key, pem+".key")) // where HAProxy looks for it
 	nodes := []string{s.Nodes[0].Listen, s.Nodes[1].Listen, s.Nodes[2].Listen}
 
 	for i, program := range []string{"haproxy", "nginx", "haproxy"} {
 		h := s.hosts[s.zones[i].name+"-clients"]
 		addr := h.Addr().String() + ":443"
 		edits := []string{
-			"bind :80", fmt.Sprintf("bind %s ssl crt %s", addr, pem),
+			"/etc/haproxy/tls.crt", pem,
 			"listen 80", fmt.Sprintf("listen %s ssl; ssl_certificate %s; ssl_certificate_key %s", addr, pem, key),
 		}
 		if i == 2 {

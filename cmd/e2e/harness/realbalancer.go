@@ -24,12 +24,16 @@ func BalancerCommand(t *testing.T, program, addr string, nodes []string, ca *Aut
 	host, port, _ := strings.Cut(addr, ":")
 	edits = append(edits,
 		"a.example.com:3000", nodes[0], "b.example.com:3000", nodes[1], "c.example.com:3000", nodes[2],
-		"bind :80", "bind "+addr, "listen 80", "listen "+addr, ":80 {", ":"+port+" {\n\tbind "+host,
+		"LISTEN :443", "LISTEN "+addr, "/etc/haproxy/tls.crt", "off",
+		"listen 80", "listen "+addr, ":80 {", ":"+port+" {\n\tbind "+host,
 		"abns@modmirror", "abns@"+strings.ReplaceAll(addr, ":", "-"), "/var/log/nginx/access.log", "/dev/stdout")
 	if ca != nil {
-		text = regexp.MustCompile(`#(default-server ssl|proxy_ssl_|tls_)`).ReplaceAllString(text, "$1")
+		caFile := filepath.Join(ca.Dir, "ca.pem")
+		text = regexp.MustCompile(`#(proxy_ssl_|tls_)`).ReplaceAllString(text, "$1")
 		edits = append(edits, "proxy_pass http://", "proxy_pass https://", "goproxy.example.com", "localhost",
-			"/etc/"+program+"/ca.pem", filepath.Join(ca.Dir, "ca.pem"))
+			"/etc/"+program+"/ca.pem", caFile, "NODE_CA @system-ca", "NODE_CA "+caFile)
+	} else {
+		edits = append(edits, "NODE_TLS_NAME goproxy.example.com", "NODE_TLS_NAME off")
 	}
 	text = strings.NewReplacer(edits...).Replace(text)
 

@@ -160,11 +160,11 @@ func (c *company) runTimers(alerts monitor) {
 	c.waitHealth()
 }
 
-// addBalancer puts HAProxy on the client's machine, with the lines for TLS on both sides.
+// addBalancer puts HAProxy on the client's machine, with TLS on both sides.
 func (c *company) addBalancer() {
 	ci := c.machines["ci"]
-	ci.run(`cd /etc/haproxy; cat /given/renewed.* > goproxy.example.com.pem; cp /given/renewed.crt ca.pem
-		sed -E '/^ *bind :80/d; s/#(bind :443|default-server ssl)/\1/' ~/deploy/balancer/haproxy.cfg > haproxy.cfg
+	ci.run(`cd /etc/haproxy; cp /given/renewed.crt tls.crt; cp /given/renewed.key tls.key
+		sed '/setenv NODE_CA/s,@system-ca,/etc/haproxy/tls.crt,' ~/deploy/balancer/haproxy.cfg > haproxy.cfg
 		systemctl restart haproxy; echo 127.0.0.1 goproxy.example.com >> /etc/hosts
 		go env -w GOPROXY=https://goproxy.example.com`)
 

@@ -214,7 +214,7 @@ func TestSystemdCluster(t *testing.T) {
 	ways := map[string][]*machine{"one name": machines}
 	for way, script := range map[string]string{
 		"nginx":   "rm /etc/nginx/sites-enabled/default; cp deploy/balancer/nginx.conf /etc/nginx/conf.d/; FILE=/etc/nginx/conf.d/nginx.conf",
-		"haproxy": "FILE=/etc/haproxy/haproxy.cfg; cp deploy/balancer/haproxy.cfg $FILE",
+		"haproxy": "FILE=/etc/haproxy/haproxy.cfg; sed -E 's/(setenv (NODE_TLS_NAME|CERTIFICATE)) .*/\\1 off/; s/LISTEN :443/LISTEN :80/' deploy/balancer/haproxy.cfg > $FILE",
 	} {
 		m := s.boot(way + ".example.com")
 		// With the lines for a path prefix.
