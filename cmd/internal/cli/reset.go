@@ -38,8 +38,8 @@ func clusterResetCommand() *cobra.Command {
 command moves node.json, the log and the catalog aside, and deletes nothing. At the next start, the
 node receives the catalog from its cluster, verifies its blobs, and copies only missing ones.
 
-The cluster must have other members. Before the start, run modmirror cluster remove for the old node
-on one of them.
+Other nodes must have the cluster's data. If that cluster still lists the old node, run modmirror
+cluster remove for it before the start. A restored or recovered cluster does not list it.
 
 The command shows its plan and asks for confirmation. If it is interrupted, run it again.`,
 		Args: cobra.NoArgs,
@@ -81,7 +81,7 @@ func (r reset) run(ctx context.Context, in io.Reader, out *output) error {
 
 	fmt.Fprintf(out, "%s becomes the directory of a new node. Kept: %s, and the tiles. Moved aside: node.json, raft, catalog.db.\n",
 		r.dir, blobSummary)
-	fmt.Fprintln(out, "The cluster must have other members that store all committed data.")
+	fmt.Fprintln(out, "Another node must have the cluster's data: a member, or a restored or recovered node.")
 	printResetLoss(ctx, out, r.dir)
 	if !r.yes {
 		if err := confirm(in, out, "reset"); err != nil {
@@ -105,11 +105,12 @@ func (r reset) run(ctx context.Context, in io.Reader, out *output) error {
 	}
 
 	return out.result(object{"dataDir": r.dir, "movedTo": movedTo, "oldNode": name}, `done: the old node is in %s
-next, in this order:
-  on another node: modmirror cluster remove %s    (or the name that it had with --node-id)
-    skip this if it is already removed, or if this was a copy and the original still runs
-  here: modmirror serve, with the node's usual settings
-when modmirror cluster status shows no missing blobs, the directory %s can be deleted
+next, after a restore or recovery on another node:
+  start that node, and then this one with its usual settings
+next, if the cluster runs, and modmirror cluster members still lists %s:
+  on another node: modmirror cluster remove %[2]s    (not if this was a copy, and the original still runs)
+  then start this node with its usual settings
+when modmirror cluster status shows no missing blobs, the directory %[3]s can be deleted
 `, movedTo, name, filepath.Base(movedTo))
 }
 

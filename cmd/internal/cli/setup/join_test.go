@@ -80,4 +80,10 @@ func TestRerunNamesAnEditedPolicy(t *testing.T) {
 	if got := a.install(dir).Warnings; len(got) != 1 || !strings.Contains(got[0], "policy apply") {
 		t.Errorf("after an edit, the warnings are %q", got)
 	}
+
+	// As after a restore, which brings a later policy than the directory has.
+	a.cluster.EarlierPolicies = []string{"rules: []\n"}
+	if done := a.install(dir); len(done.Warnings) > 0 || !done.OldPolicy {
+		t.Errorf("with a policy that the cluster has replaced: %+v", done)
+	}
 }

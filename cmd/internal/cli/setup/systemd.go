@@ -156,8 +156,23 @@ func queryClusterOnce(ctx context.Context) (c Cluster, err error) {
 	}
 
 	policy, err := api.ShowPolicy.Call(ctx, node, api.PolicyQuery{})
+	if err != nil {
+		return c, err
+	}
 	c.Policy = policy.Text
-	return c, err
+
+	history, err := api.PolicyHistory.Call(ctx, node, api.None{})
+	if err != nil {
+		return c, err
+	}
+	for _, p := range history[min(1, len(history)):] { // the first is in force
+		earlier, err := api.ShowPolicy.Call(ctx, node, api.PolicyQuery{Version: fmt.Sprint(p.Version)})
+		if err != nil {
+			return c, err
+		}
+		c.EarlierPolicies = append(c.EarlierPolicies, earlier.Text)
+	}
+	return c, nil
 }
 
 func isPortOpen(ctx context.Context, address string) bool {
