@@ -2,7 +2,6 @@ package catalog
 
 import (
 	"context"
-	"errors"
 	"strings"
 
 	"golang.org/x/mod/module"
@@ -27,16 +26,7 @@ func AddPins(path string, pins []Pin) error {
 		return nil
 	}
 
-	c := New(path, nil)
-	if err := c.Open(openReadWrite); err != nil {
-		return err
-	}
-
-	err := c.Update(func(tx Tx) error {
-		if err := tx.setSuccessorLevel(); err != nil {
-			return err
-		}
-
+	return updateRestored(path, func(tx Tx) error {
 		for _, p := range pins {
 			key := moduleKey(p.Module)
 			if tx.get(bucketPins, key) != nil {
@@ -49,7 +39,6 @@ func AddPins(path string, pins []Pin) error {
 		}
 		return nil
 	})
-	return errors.Join(err, c.Close())
 }
 
 func parsePin(key, value []byte) (Pin, error) {

@@ -14,15 +14,7 @@ func Repeat(path string, commands []Command, now, policyTime time.Time) error {
 		return nil
 	}
 
-	c := New(path, nil)
-	if err := c.Open(openReadWrite); err != nil {
-		return err
-	}
-
-	err := c.Update(func(tx Tx) error {
-		if err := tx.setSuccessorLevel(); err != nil {
-			return err
-		}
+	return updateRestored(path, func(tx Tx) error {
 		clock, err := tx.clock()
 		if err == nil && policyTime.UnixMicro() > clock {
 			err = tx.setClock(policyTime.UnixMicro())
@@ -41,6 +33,21 @@ func Repeat(path string, commands []Command, now, policyTime time.Time) error {
 			}
 		}
 		return nil
+	})
+}
+
+// updateRestored changes the restored catalog at path, at the feature level of the new cluster.
+func updateRestored(path string, change func(Tx) error) error {
+	c := New(path, nil)
+	if err := c.Open(openReadWrite); err != nil {
+		return err
+	}
+
+	err := c.Update(func(tx Tx) error {
+		if err := tx.setSuccessorLevel(); err != nil {
+			return err
+		}
+		return change(tx)
 	})
 	return errors.Join(err, c.Close())
 }

@@ -43,11 +43,11 @@ func (mt *Maintainer) AwaitErasure(ctx context.Context, removed []module.Version
 
 	var zips []artifact.Digest
 	erasure := &Erasure{Bucket: mt.config.Bucket.String()}
-	for z, err := range mt.config.Replica.Retention.Dropped(ctx) {
+	for z, err := range mt.unwantedZips(ctx) {
 		if err != nil {
 			return nil, err
 		}
-		if slices.Contains(removed, z.Module) {
+		if slices.Contains(removed, z.Module) && !slices.Contains(zips, z.Ref.Digest) {
 			zips = append(zips, z.Ref.Digest)
 			erasure.Objects = append(erasure.Objects, bucket.BlobName(z.Ref.Digest))
 		}
@@ -80,7 +80,7 @@ func (mt *Maintainer) awaitGone(ctx context.Context, name string) error {
 			return nil
 		}
 		if !task.Sleep(ctx, tick/2) {
-			return cmp.Or(err, errors.New("the object still exists"))
+			return cmp.Or(err, errors.New(name+" still exists"))
 		}
 	}
 }

@@ -48,6 +48,8 @@ type eraser struct {
 	secondPassEnd int64
 	// secondPassAt is when the second pass is due, or zero if none is scheduled.
 	secondPassAt time.Time
+
+	erasedOrphans []artifact.DroppedZip // the orphaned zips of the last successful pass
 }
 
 // lead moves dropped zips to the trash and sweeps the trash, for as long as this node is the
@@ -62,7 +64,7 @@ func (e *eraser) lead(ctx context.Context) {
 		epoch := e.config.Replica.Retention.Epoch()
 		if epoch != e.epoch || e.leftoverSeq.Load() != nil || e.erasure.isDue() {
 			e.epoch = epoch
-			err := e.eraseDue(ctx)
+			err := cmp.Or(e.eraseDue(ctx), e.eraseOrphans(ctx))
 			e.erasure.next(e.nextErasureDelay(), err)
 			e.recordResult(jobErase, err)
 		}

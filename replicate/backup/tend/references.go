@@ -2,6 +2,7 @@ package tend
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"modmirror/mirror/artifact"
@@ -82,6 +83,14 @@ func (r *references) isErasable(ctx context.Context, z artifact.DroppedZip) (boo
 	if err := r.catchUp(ctx); err != nil {
 		return false, err
 	}
+	if isOrphan := z.Seq == 0; isOrphan {
+		err := r.config.Replica.Retention.CheckRemoved(ctx, z.Module)
+		if _, isRemoved := errors.AsType[*artifact.RemovedError](err); isRemoved {
+			return !r.live[z.Ref.Digest], nil
+		}
+		return false, err
+	}
+
 	_, dropped, err := r.config.Replica.Retention.LastDrop(ctx, z.Module)
 	return err == nil && dropped && !r.live[z.Ref.Digest], err
 }

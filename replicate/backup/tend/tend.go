@@ -24,6 +24,9 @@
 // back, deletes the zip, and checks that it is gone. After a crash, the next leader repeats these
 // steps.
 //
+// The same holds for a zip that a restore has orphaned (catalog.OrphanedZip), once its version is
+// removed.
+//
 // A bucket has no transactions, so two races remain:
 //
 //   - A slow upload recreates the zip after the erasure. The leader therefore erases it again once

@@ -58,7 +58,7 @@ func (e *eraser) sweepBatch(ctx context.Context, trashedAt map[artifact.Digest]t
 	}
 
 	drops := map[artifact.Digest]artifact.DroppedZip{}
-	for z, err := range e.config.Replica.Retention.Dropped(ctx) {
+	for z, err := range e.unwantedZips(ctx) {
 		if err != nil {
 			return err
 		}
