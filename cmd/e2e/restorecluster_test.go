@@ -31,10 +31,11 @@ func TestRestoreOfThreeNodesKeepsRevocationAndLedgers(t *testing.T) {
 	s.MustStop(newest.Process)
 
 	s.WantContains(s.MustRun(restoreArgs(s.Site, backup, behind.Dir, "--replace")...),
-		"! the old data ends at term", "cluster reset --keep-blobs --force here")
+		"If its last entry is after term", "cluster reset --keep-blobs --force here")
 	s.WantContains(s.MustRun(restoreArgs(s.Site, backup, newest.Dir, "--replace")...), "token revoked: leaked")
 	s.MustRun("cluster", "reset", "--keep-blobs", "--force", "--yes", "--data-dir", behind.Dir)
-	s.MustRun("cluster", "reset", "--keep-blobs", "--yes", "--data-dir", other.Dir)
+	s.WantContains(s.MustRun("cluster", "reset", "--keep-blobs", "--yes", "--data-dir", other.Dir),
+		"after a restore or recovery on another node:\n  start that node")
 
 	lateLedger := filepath.Join(s.Dir, "ledger")
 	if err := os.Rename(filepath.Join(other.Dir, "ledger"), lateLedger); err != nil {

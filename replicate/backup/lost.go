@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -17,10 +18,12 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/printable"
+	"modmirror/mirror/fetch/resolve"
 	"modmirror/mirror/store/bucket"
 	"modmirror/replicate"
 	"modmirror/replicate/backup/continuous"
 	"modmirror/replicate/catalog"
+	"modmirror/replicate/history"
 )
 
 // A public version that a restore loses comes back unchanged, because its checksum database has its
@@ -35,40 +38,62 @@ type LostVersion struct {
 	GoModSum string `json:"goModSum"`
 	Uploaded bool   `json:"uploaded,omitempty"` // a client published it, so it has no other source
 	Removed  bool   `json:"removed,omitempty"`  // an operator has removed it since
+	// TagDeleted is true if the mirror has found its git tag deleted, so it has no source either.
+	TagDeleted bool `json:"tagDeleted,omitempty"`
 	// Changed is true if the restored data has other content for the version. Its hashes are then
 	// not pinned.
 	Changed bool `json:"changed,omitempty"`
+
+	isInOldData bool // the replaced mirror has its files
 }
+
+func (v LostVersion) name() string { return v.Module + "@" + v.Version }
+
+func (v LostVersion) hasNoSource() bool { return v.Uploaded || v.TagDeleted }
 
 // lossFinder compares the restored catalog with later ones.
 type lossFinder struct {
 	restored *checkedCatalog
 	pinned   map[module.Version]catalog.Pin // the pins of the restored catalog
+	replaced *replicate.Catalog             // nil if there is no readable old data
 	work     string                         // a directory for downloaded catalogs
+	now      time.Time
 
-	lost   map[module.Version]LostVersion
-	unread []string
+	lost        map[module.Version]LostVersion
+	withdrawals map[string][]artifact.Response // by module path; they record the deleted tags
+	orphans     []catalog.OrphanedZip
+	tokens      tokenFinder
+	unread      []string
 }
 
-// findLost adds the lost private versions to the report, and returns the pins for them.
-func (r *restore) findLost(ctx context.Context, src restoreSource, c *checkedCatalog,
-	work string) (pins []catalog.Pin, err error) {
+// findLost adds the lost private versions and tokens to the report, and what remains of the versions
+// to the plan.
+func (r *restore) findLost(ctx context.Context, src restoreSource, c *checkedCatalog, work string, p *plan) error {
 	old, err := c.Pins(ctx)
 	if err != nil || r.isDrill {
-		return nil, err
+		return err
 	}
+	state, err := history.Read(ctx, c.Reader, p.now)
+	if err != nil {
+		return err
+	}
+
 	f := &lossFinder{
-		restored: c,
-		pinned:   map[module.Version]catalog.Pin{},
-		work:     work,
-		lost:     map[module.Version]LostVersion{},
+		restored:    c,
+		pinned:      map[module.Version]catalog.Pin{},
+		replaced:    r.old,
+		work:        work,
+		now:         p.now,
+		lost:        map[module.Version]LostVersion{},
+		withdrawals: map[string][]artifact.Response{},
+		tokens:      tokenFinder{restored: state, revoked: map[string]bool{}},
 	}
-	for _, p := range old {
-		f.pinned[p.Module] = p
+	for _, pin := range old {
+		f.pinned[pin.Module] = pin
 	}
 
 	r.compareLater(ctx, f, src)
-	r.report.LostUnknown = f.unread
+	r.report.LostUnknown, r.report.LostTokens = f.unread, f.tokens.lost(r.report)
 
 	versions := slices.Collect(maps.Keys(f.lost))
 	module.Sort(versions)
@@ -76,10 +101,16 @@ func (r *restore) findLost(ctx context.Context, src restoreSource, c *checkedCat
 		v := f.lost[mv]
 		r.report.Lost = append(r.report.Lost, v)
 		if !v.Changed {
-			pins = append(pins, catalog.Pin{Module: mv, ZipSum: v.Sum, ModSum: v.GoModSum})
+			p.pins = append(p.pins, catalog.Pin{Module: mv, ZipSum: v.Sum, ModSum: v.GoModSum})
 		}
 	}
-	return pins, ctx.Err()
+
+	// Without these, an import would bring a mistyped version back into lists and @latest.
+	for _, responses := range f.withdrawals {
+		p.commands = append(p.commands, catalog.ResponsesCommand{Responses: responses})
+	}
+	p.orphans = f.orphans
+	return ctx.Err()
 }
 
 // compareLater passes each later catalog to f. If two disagree about a version, the first one wins.
@@ -191,8 +222,13 @@ func (f *lossFinder) compareDownload(ctx context.Context, download func(path str
 	return f.compare(ctx, later)
 }
 
-// compare adds the private versions of later, and those that an earlier restore has pinned there.
+// compare adds all that a later catalog has, and that the restored one lacks.
 func (f *lossFinder) compare(ctx context.Context, later *replicate.Catalog) error {
+	return cmp.Or(f.compareVersions(ctx, later), f.tokens.compare(ctx, later, f.now), f.findOrphans(ctx, later))
+}
+
+// compareVersions adds the private versions of later, and those that an earlier restore has pinned there.
+func (f *lossFinder) compareVersions(ctx context.Context, later *replicate.Catalog) error {
 	for m, err := range later.Manifests(ctx) {
 		if err != nil {
 			return err
@@ -237,17 +273,25 @@ func (f *lossFinder) add(ctx context.Context, later *replicate.Catalog, p catalo
 		return err
 	}
 
-	publisher, err := later.Provenance(ctx, p.Module)
-	f.lost[p.Module] = LostVersion{
-		Module:   p.Module.Path,
-		Version:  p.Module.Version,
-		Sum:      p.ZipSum,
-		GoModSum: p.ModSum,
-		Uploaded: publisher.By != "",
-		Removed:  errors.As(later.Retention().CheckRemoved(ctx, p.Module), new(*artifact.RemovedError)),
-		Changed:  isKnown && have != p,
+	publisher, publisherErr := later.Provenance(ctx, p.Module)
+	withdrawal, withdrawalErr := resolve.DeletedTag(ctx, later, p.Module)
+	if withdrawal != nil && f.withdrawals[p.Module.Path] == nil {
+		f.withdrawals[p.Module.Path] = withdrawal
 	}
-	return err
+
+	_, notStoredErr := later.Manifest(ctx, p.Module)
+	f.lost[p.Module] = LostVersion{
+		Module:      p.Module.Path,
+		Version:     p.Module.Version,
+		Sum:         p.ZipSum,
+		GoModSum:    p.ModSum,
+		Uploaded:    publisher.By != "",
+		TagDeleted:  withdrawal != nil,
+		Removed:     errors.As(later.Retention().CheckRemoved(ctx, p.Module), new(*artifact.RemovedError)),
+		Changed:     isKnown && have != p,
+		isInOldData: later == f.replaced && notStoredErr == nil,
+	}
+	return errors.Join(publisherErr, withdrawalErr)
 }
 
 // printLost names every lost version. The list is never shortened, because the later catalogs may
@@ -256,7 +300,7 @@ func (r RestoreReport) printLost(w io.Writer) {
 	for _, v := range r.Lost {
 		what := "lost private version, which is fetched again if its source has it"
 		switch {
-		case r.keepsRemoved(v.Module + "@" + v.Version):
+		case r.keepsRemoved(v.name()):
 			continue
 		case v.Removed:
 			what = "lost private version, which was removed later, so repeat modmirror remove"
@@ -264,8 +308,10 @@ func (r RestoreReport) printLost(w io.Writer) {
 			what = "the restored data has other content for this private version, so publish a new one"
 		case v.Uploaded:
 			what = "lost upload, which must be imported or published again"
+		case v.TagDeleted:
+			what = "lost private version whose tag is deleted, so it must be imported"
 		}
-		fmt.Fprintf(w, "! %s: %s\n", what, printable.Line(v.Module+"@"+v.Version+" "+v.Sum))
+		fmt.Fprintf(w, "! %s: %s\n", what, printable.Line(v.name()+" "+v.Sum))
 	}
 	if slices.ContainsFunc(r.Lost, func(v LostVersion) bool { return !v.Changed }) {
 		fmt.Fprintln(w, "the hashes of the lost versions stay pinned: the mirror accepts only the same files for them")

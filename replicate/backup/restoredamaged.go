@@ -41,13 +41,14 @@ func (r *restore) handleSkipped(ctx context.Context, f *checker, c *checkedCatal
 			return fmt.Errorf("%s is damaged; to repair the backup, run modmirror backup --verify: %w",
 				name, artifact.ErrVerification)
 		}
-		fmt.Fprintf(r.Log, "warning: %s is damaged, and only its intact files are restored\n", name)
+		r.report.Warnings = append(r.report.Warnings, name+" is damaged, and only its intact files are restored")
 	}
 
 	slices.SortFunc(to.skipped, func(a, b listedBlob) int { return cmp.Compare(a.index, b.index) })
 	for _, b := range to.skipped {
 		if r.copyFromReplaced(ctx, f, b.blobUse) {
-			fmt.Fprintf(r.Log, "warning: the %s is damaged or missing in the backup, and was copied from the old data\n", b)
+			r.report.Warnings = append(r.report.Warnings,
+				fmt.Sprintf("the %s is damaged or missing in the backup, and was copied from the old data", b))
 			f.checkCopied(ctx, b)
 			continue
 		}
@@ -96,6 +97,7 @@ func (r *restore) acceptLoss(blobs string) error {
 
 // printDamaged never shortens the list of private versions, because each needs the operator.
 func (r RestoreReport) printDamaged(w io.Writer) {
+	printSome(w, "warning", r.Warnings)
 	printSome(w, "! damaged or missing in the backup, so it must come from its upstream again", r.Damaged)
 	if len(r.Damaged) > 0 {
 		fmt.Fprintln(w, "if no upstream has such a version, run modmirror import with another backup")

@@ -27,6 +27,10 @@ type RestoreReport struct {
 	OldUnread []string  `json:"oldUnread,omitempty"` // the parts of the old data that cannot be read
 	// LostUploads lists the uploads whose files the restore has lost; see [RestoreReport.Err].
 	LostUploads []string `json:"lostUploads,omitempty"`
+	// LostUntagged is like LostUploads, for versions whose git tag is deleted.
+	LostUntagged []string `json:"lostUntagged,omitempty"`
+	// LostTokens lists the tokens that only later data has, as far as that could be read.
+	LostTokens []LostToken `json:"lostTokens,omitempty"`
 	// Older describes the tree heads that the restore rolled back.
 	Older []string `json:"older,omitempty"`
 	// Tokens lists the tokens that the restore makes valid again, so that the operator can review
@@ -45,6 +49,10 @@ type RestoreReport struct {
 	// because they are damaged or missing in the backup.
 	Damaged        []string `json:"damaged,omitempty"`
 	DamagedPrivate []string `json:"damagedPrivate,omitempty"`
+	// Warnings describes further damage of the backup.
+	Warnings []string `json:"warnings,omitempty"`
+	// Steps lists what the operator must do next, in order. A drill has none.
+	Steps []Step `json:"steps,omitempty"`
 	// OldNodes has the addresses of the internal ports of the backup's cluster.
 	OldNodes []string `json:"-"`
 	// Newer lists the changes that only the continuous backup has, or says why they are unknown.
@@ -62,6 +70,11 @@ type RestoreReport struct {
 	audit   []catalog.Audit // entries to add to the new cluster's audit log
 
 	withoutBlob []module.Version // the versions of the restored catalog that have lost a file
+
+	backupDir         string // the absolute path of the backup, if it is an unencrypted directory
+	hadPeers          bool   // the old cluster is known to have had several nodes
+	hasUnknownChanges bool   // later revocations, removals or policies may be missing from the report
+	wentBack          bool   // the operator has chosen an earlier state
 }
 
 // Print writes the report in human-readable form.
@@ -72,31 +85,23 @@ func (r RestoreReport) Print(w io.Writer) error {
 	}
 	r.printOldData(w)
 	r.printTokens(w)
+	r.printLostTokens(w)
 	r.printRemovals(w)
 	r.printLost(w)
 	r.printDamaged(w)
 	r.OwnSumDB.Print(w)
 	r.printNewer(w)
 	if r.Replaced != "" {
-		fmt.Fprintf(w, "the old data is now in %s; delete it when you no longer need it\n", r.Replaced)
+		fmt.Fprintf(w, "the old data is now in %s\n", r.Replaced)
 	}
-
-	flags := "--data-dir " + r.Dir
 	if r.Continuous != nil {
-		flags += " --bucket " + r.Continuous.Bucket
-		if slices.ContainsFunc(r.OwnSumDB, func(n InheritedName) bool { return n.Bucket == r.Continuous.Bucket }) {
-			flags += " --own-sumdb-bucket"
-		}
-		fmt.Fprintln(w, "the zips stay in the bucket: the node needs its usual settings with the same --bucket, "+
-			"and then takes the bucket over, unless the old cluster still runs")
+		fmt.Fprintln(w, "the zips stay in the bucket, which the node takes over unless the old cluster still runs")
 		fmt.Fprintln(w, "for a test restore, add --bucket-read-only")
 	}
 
-	_, err := fmt.Fprintf(w, "restored in %s (copied in %s, checked in %s): node %s of the new cluster %s\n"+
-		"start it with its usual settings and %s, and the others with empty directories, "+
-		"or after modmirror cluster reset --keep-blobs\n",
-		seconds(r.Seconds), seconds(r.Copy), seconds(r.Verify), r.Node[:min(8, len(r.Node))], r.Cluster, flags)
-	return err
+	fmt.Fprintf(w, "restored in %s (copied in %s, checked in %s): node %s of the new cluster %s\n",
+		seconds(r.Seconds), seconds(r.Copy), seconds(r.Verify), r.Node[:min(8, len(r.Node))], r.Cluster)
+	return r.printSteps(w)
 }
 
 // PrintLiveBucket warns that a continuous backup exists at address, after a restore or recovery

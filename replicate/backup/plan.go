@@ -1,0 +1,62 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"modmirror/replicate/catalog"
+)
+
+// A restore first compares the backup with all later data within reach, and changes nothing. The
+// result is a plan for the catalog, and the findings in the [RestoreReport]. The output, the exit code
+// and the operator's next steps come from that report alone.
+
+// plan is what a restore adds to the backup's catalog.
+type plan struct {
+	pins        []catalog.Pin
+	orphans     []catalog.OrphanedZip
+	unconfirmed []int64           // the changes whose blobs have left the bucket's blobs/
+	commands    []catalog.Command // repeat the changes of later data
+	now         time.Time
+	policyTime  time.Time // of a policy among the commands
+}
+
+// makePlan compares the catalog c with all later data. The plan has what can be kept, and the report
+// names the rest.
+func (r *restore) makePlan(ctx context.Context, src restoreSource, work string, c *checkedCatalog) (plan, error) {
+	p := plan{now: time.Now()}
+	if rep := r.report.Continuous; rep != nil {
+		p.unconfirmed = rep.erasedSeqs
+	}
+
+	if err := r.findRestrictions(ctx, c, p.now); err != nil {
+		return p, err
+	}
+	if rep := r.report.Repeated; rep != nil {
+		p.commands, p.policyTime = rep.commands, rep.Rules.Policy.Time
+	}
+
+	if err := r.findLost(ctx, src, c, work, &p); err != nil {
+		return p, err
+	}
+	return p, errors.Join(r.listWithoutSource(ctx, c), r.listLostChanges(ctx, src, c), r.listOldNodes(ctx, c))
+}
+
+// apply writes the plan into the closed catalog at path.
+func (p plan) apply(path string) error {
+	if err := errors.Join(catalog.AddPins(path, p.pins), catalog.AddOrphanedZips(path, p.orphans)); err != nil {
+		return err
+	}
+	if len(p.unconfirmed) > 0 {
+		if err := catalog.UnconfirmBlobs(path, p.unconfirmed); err != nil {
+			return err
+		}
+	}
+
+	if err := catalog.Repeat(path, p.commands, p.now, p.policyTime); err != nil {
+		return fmt.Errorf("repeat the changes of the old data: %w", err)
+	}
+	return nil
+}
