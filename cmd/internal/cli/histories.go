@@ -21,8 +21,8 @@ import (
 // This file has the parts of "cluster remove", "cluster reset" and "bucket take-over" that choose
 // between two histories. Each lists the changes that its choice gives up.
 
-// listRivals returns the second histories that a node has seen. It sends no request unless the node
-// reports one, because older releases lack the route.
+// listRivals returns the second histories against which a node can decide. An outdated node has
+// seen some too, but has no quorum for a decision.
 func listRivals(ctx context.Context, node *client.Client, view cluster.View) ([]history.Rival, error) {
 	hasRival := func(m cluster.MemberView) bool { return m.ID == view.From && m.Problems.Has(problem.SecondHistory) }
 	if !slices.ContainsFunc(view.Nodes, hasRival) {
