@@ -2,6 +2,7 @@ package warm
 
 import (
 	"errors"
+	"fmt"
 	"net/http"
 	"slices"
 	"strings"
@@ -10,6 +11,34 @@ import (
 	"modmirror/mirror/auth/private"
 	"modmirror/mirror/warm/modlist"
 )
+
+func TestModuleOfASecretPatternFailsWithoutAToken(t *testing.T) {
+	const goSum = " v1.0.0 h1:47DEQpj8HBSa+/TImW+5JCeuQeRkm5NMpJWZG3hSuFU=\n"
+	var paths []string
+	mirror := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		paths = append(paths, r.URL.Path)
+		http.NotFound(w, r)
+	})
+	c := Config{List: &modlist.List{}, Jobs: 1, Source: remoteOf(t, mirror), NoProxy: "corp.example"}
+	c.Entries = func() (*private.List, error) {
+		list, _ := private.New(private.Entry{Match: "corp.example/open", Served: true})
+		return list, ErrNoToken
+	}
+	if err := c.List.Parse("input", []byte("corp.example/takeover"+goSum+"corp.example/open"+goSum)); err != nil {
+		t.Fatal(err)
+	}
+
+	report, err := Run(t.Context(), c)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := strings.Join(paths, " "); strings.Contains(got, "takeover") || !strings.Contains(got, "corp.example/open") {
+		t.Errorf("the mirror got the requests %q, want only those for the open module", paths)
+	}
+	if got := fmt.Sprint(report.Problems); !strings.Contains(got, "takeover") || !strings.Contains(got, "--token-file") {
+		t.Errorf("the problems are %s, want one that asks for a token", got)
+	}
+}
 
 func TestNoProxyModulesAreRequestedOnlyIfServed(t *testing.T) {
 	const goSum = " v1.0.0 h1:47DEQpj8HBSa+/TImW+5JCeuQeRkm5NMpJWZG3hSuFU=\n"

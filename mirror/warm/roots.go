@@ -3,7 +3,6 @@ package warm
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"net/http"
 	"path"
@@ -138,7 +137,7 @@ func (r *run) resolveRoot(ctx context.Context, query module.Version) (root, erro
 
 		found, err := r.readRoot(ctx, query, prefix)
 		switch {
-		case isNotFound(err), errors.Is(err, errNoProxy) && noVersionErr != nil:
+		case isNotFound(err), isNoProxy(err) && noVersionErr != nil:
 			noVersionErr = cmp.Or(noVersionErr, err)
 		case err != nil:
 			return orExactVersion(query, prefix, err)

@@ -2,6 +2,7 @@ package web
 
 import (
 	"context"
+	"net/http"
 	"net/http/httptest"
 	"os"
 	"os/exec"
@@ -20,6 +21,7 @@ func TestSetupKeepsOtherModulesPrivate(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			p := newPage(t, newFake(), func(c *Config) {
 				c.Entries = entriesOf(t, strings.Split(tt.served, ",")...)
+				c.HasToken = func(*http.Request) bool { return true }
 				c.GOSUMDB = func(context.Context) string { return tt.gosumdb }
 			})
 			s := p.setup(httptest.NewRequest("GET", "/", nil))
