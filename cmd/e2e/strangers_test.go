@@ -50,7 +50,7 @@ func TestStrangersReadNoPrivateNames(t *testing.T) {
 			}
 		}
 
-		o.WantContains(o.WantStatus(site, api.ShowSetup.Path, http.StatusOK), harness.CompanyHost+"/open", `"needsLogin": true`)
+		o.WantContains(o.WantStatus(site, api.ShowSetup.Path, http.StatusOK), harness.CompanyHost+"/open", `"partial": true`)
 		o.WantResponse(harness.CompanyLogin(site, token), api.ShowSetup.Path, http.StatusOK, pattern)
 	}
 
