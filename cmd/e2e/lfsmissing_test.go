@@ -105,11 +105,12 @@ func TestPrivateCheckAdvisesNoPointersForStoredVersion(t *testing.T) {
 	g, host := newAirGap(t), gittest.New(t)
 	host.Create("team/lib.git", gittest.Commit{Tags: []string{"v1.0.0"}, Files: map[string]string{
 		"go.mod": "module " + gitLib + "\n", ".gitattributes": "*.bin filter=lfs\n", "a.bin": gittest.Pointer("a")}})
-	p := g.Start("--config", g.Write("pointers.yaml",
+	p := g.Start("--config=" + g.Write("git.yaml",
 		"private: [{match: git.example.test/*/*, git: 'file://"+host.Dir+"/{path}.git', read: anyone, lfs: pointers}]"))
-	check := []string{"private", "check", gitLib, gitLibConfig(g.Company, host), "--data-dir", g.Data}
-
 	g.WaitStatus(p, "/readyz?writes", http.StatusOK)
+
+	// The file loses the key, but the node has not reloaded it.
+	check := []string{"private", "check", gitLib, gitLibConfig(g.Company, host), "--data-dir", g.Data}
 	g.WantContains(g.wantExit(1, check...), "needs `lfs: pointers`")
 
 	g.WantStatus(p, "/"+gitLib+"/@v/v1.0.0.zip", http.StatusOK)
