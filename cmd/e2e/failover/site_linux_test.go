@@ -227,6 +227,7 @@ func (s *site) addToken(name string, flags ...string) string {
 // startBalancers runs the files of deploy/balancer. Each balancer knows all nodes.
 func (s *site) startBalancers() {
 	pem, key := filepath.Join(s.Dir, "server.pem"), filepath.Join(s.Dir, "server.key")
+	s.check(os.Link(key, pem+".key")) // where HAProxy looks for it
 	nodes := []string{s.Nodes[0].Listen, s.Nodes[1].Listen, s.Nodes[2].Listen}
 
 	for i, program := range []string{"haproxy", "nginx", "haproxy"} {
