@@ -37,6 +37,7 @@ var mayOpenFiles = map[string]string{
 	"mirror/store/repack/directory.go":                "state of a node",
 	"mirror/upstream/git/certificates.go":             "root certificates, as Go reads them",
 	"mirror/upstream/git/erase.go":                    "clones",
+	"mirror/upstream/git/lost.go":                     "state of a node",
 	"mirror/upstream/git/movedtags.go":                "clones",
 	"mirror/upstream/git/removed.go":                  "clones",
 	"mirror/upstream/git/spelling.go":                 "clones",
