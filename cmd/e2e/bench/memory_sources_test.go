@@ -229,3 +229,23 @@ func longHistory() []gittest.Commit {
 	}
 	return commits
 }
+
+// generatedAPI returns a package in the style of the AWS SDK. With 2,500 types it has the size of
+// service/ec2, 8 MB.
+func generatedAPI(types int) string {
+	var b strings.Builder
+	b.WriteString("// Package api is generated.\npackage api\n\nimport \"context\"\n")
+	comment := strings.Repeat("// It describes one or more of the things that the caller has, in the current region.\n", 2)
+	for i := range types {
+		fmt.Fprintf(&b, "\n%stype Input%d struct {\n", comment, i)
+		for field := range 5 {
+			fmt.Fprintf(&b, "%sField%d *Input%d `locationName:\"field\" type:\"structure\"`\n\n", comment, field, i/2)
+		}
+		b.WriteString("}\n")
+		for field := range 6 {
+			fmt.Fprintf(&b, "\n%sfunc (s *Input%d) SetField%d(ctx context.Context, v *Input%d) *Input%[2]d {\n\ts.Field0 = v\n\treturn s\n}\n",
+				comment, i, field, i/2)
+		}
+	}
+	return b.String()
+}
