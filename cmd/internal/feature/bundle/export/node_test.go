@@ -69,6 +69,9 @@ func TestZipsGoOnWhereTheyWere(t *testing.T) {
 			case call == 3:
 				io.WriteString(w, "the node stops\n{\"status\":503}\n")
 				return
+			case call == 4:
+				io.WriteString(w, "the node stops\n{\"sta")
+				return
 			case mv.Path == "gone":
 				io.WriteString(w, "it was removed\n{\"status\":403}\n")
 				return
