@@ -20,12 +20,11 @@ import (
 
 // server is one of the servers that are compared, in processes of its own.
 type server struct {
-	url     string
-	counted string // nginx only: a second URL, at which requests are counted
-	dir     string // nginx: its files
-	header  string // a header for wrk to send; "": none
-	pids    []int
-	stop    func() error
+	url    string
+	plain  string // nginx only: a second URL, which never has TLS
+	header string // a header for wrk to send; "": none
+	pids   []int
+	stop   func() error
 }
 
 // startNginx starts nginx with testdata/bench/<name>.conf in the new directory dir. It serves the
@@ -35,7 +34,7 @@ func startNginx(ctx context.Context, name, dir, root, upstream string) (*server,
 	if err != nil {
 		return nil, err
 	}
-	counted, err := harness.FreeAddress()
+	plain, err := harness.FreeAddress()
 	if err != nil {
 		return nil, err
 	}
@@ -56,7 +55,7 @@ func startNginx(ctx context.Context, name, dir, root, upstream string) (*server,
 	if err != nil {
 		return nil, err
 	}
-	vars := map[string]string{"User": user, "Dir": dir, "Root": root, "Listen": listen, "Counted": counted, "Upstream": strings.TrimPrefix(upstream, "http://")}
+	vars := map[string]string{"User": user, "Dir": dir, "Root": root, "Listen": listen, "Plain": plain, "Upstream": strings.TrimPrefix(upstream, "http://")}
 	if _, err := os.Stat(filepath.Join(dir, "server.pem")); err == nil {
 		vars["TLS"] = "on"
 	}
@@ -72,7 +71,7 @@ func startNginx(ctx context.Context, name, dir, root, upstream string) (*server,
 	if err := cmd.Start(); err != nil {
 		return nil, err
 	}
-	s := &server{url: "http://" + listen, counted: "http://" + counted, dir: dir}
+	s := &server{url: "http://" + listen, plain: "http://" + plain}
 	s.stop = func() error {
 		_ = cmd.Process.Signal(syscall.SIGTERM) // it may have ended
 		kill := time.AfterFunc(10*time.Second, func() { _ = cmd.Process.Kill() })
@@ -95,12 +94,6 @@ func nginxPath() string {
 		return p
 	}
 	return "/usr/sbin/nginx"
-}
-
-// requests returns the number of requests at the counted URL whose path ends in suffix.
-func (s *server) requests(suffix string) (int, error) {
-	b, err := os.ReadFile(filepath.Join(s.dir, "counted.log"))
-	return strings.Count(string(b), suffix+" HTTP/"), err
 }
 
 // startMirror starts modmirror on a data directory. The upstream also serves the checksum database.

@@ -108,7 +108,7 @@ func (b *bench) overTLS(t *testing.T) {
 	report(t, os.CopyFS(data, os.DirFS(b.stocked)))
 	addr, err := harness.FreeAddress()
 	report(t, err)
-	p, err := harness.Launch(b.bin, c.dir, filepath.Join(c.dir, "log"), addr, os.Environ(), append(mirrorArgs(data, peer.counted), c.flags()...))
+	p, err := harness.Launch(b.bin, c.dir, filepath.Join(c.dir, "log"), addr, os.Environ(), append(mirrorArgs(data, peer.plain), c.flags()...))
 	if err != nil {
 		t.Fatal(err)
 	}
