@@ -43,7 +43,7 @@ var classes = []struct {
 	{"late", context.DeadlineExceeded},
 	{"late", os.ErrDeadlineExceeded},
 	{"stale", ErrStale},
-	// Older releases do not know the name "unrecorded" and treat it as "unavailable".
+
 	{"unrecorded", ErrUnrecorded},
 	{"unavailable", ErrUnavailable},
 	{"unavailable", ErrDamaged},
@@ -54,7 +54,7 @@ var classes = []struct {
 
 // silentClass is the name under which [ErrSilent] is sent to other nodes: an upstream did not
 // answer in time, perhaps only for the sending node. In contrast, the class "late" means that the
-// sender's own deadline expired. Older releases read "silent" as "unavailable".
+// sender's own deadline expired.
 const silentClass = "silent"
 
 // These errors wrap ErrPolicy and ErrMalformed for failures that another node might not have, such

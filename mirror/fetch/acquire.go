@@ -25,8 +25,8 @@ func (f *Fetcher) Acquire(ctx context.Context, mv module.Version, k artifact.Kin
 		return err
 	}
 
-	// Do not rely on the caller to leave out private modules. The followed mirror, or a peer that
-	// runs an older release, may treat them as public.
+	// Do not rely on the caller to leave out private modules. The followed mirror, or a peer with
+	// other settings, may treat them as public.
 	if f.gate.ComputesSums() && f.config.Private.IsServed(mv.Path) {
 		return fmt.Errorf("%s is private, and fetched when a client requests it: %w", mv, artifact.ErrPolicy)
 	}

@@ -23,7 +23,7 @@ const (
 
 // Hints tells peers what a client has requested, so that they can prefetch for a client whose
 // requests a load balancer spreads over the nodes. A lost hint only costs time, so nothing is
-// retried, and the 404 of an older release is ignored.
+// retried.
 type Hints struct {
 	members *Members
 	link    *peer.Link

@@ -11,7 +11,7 @@ import (
 //
 // On links that drop large packets, heartbeats may be the only messages that pass. So the report
 // travels in their responses, in the field NoRetryBackoff. raft neither sets nor reads that field
-// for a heartbeat, so an older release reports false, which keeps the leader.
+// for a heartbeat.
 type reliance struct {
 	own       atomic.Bool
 	followers sync.Map // the last report of each follower, from raft.ServerID to bool

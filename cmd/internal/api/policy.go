@@ -47,7 +47,6 @@ type PolicyReport struct {
 	// rule. If a refusal waits for a cooldown, Notes says so.
 	Refused []ledger.Row `json:"refused"`
 	// NewlyRefused lists the versions in Refused that the policy in force allows, as MODULE@VERSION.
-	// It is nil if the node runs an older release.
 	NewlyRefused []string `json:"newlyRefused,omitzero"`
 	// Warnings explains to the user why Refused may be incomplete.
 	Warnings []string `json:"warnings,omitempty"`

@@ -66,7 +66,7 @@ func NewSecret(name string) (secret, hash string) {
 	return secret, hex.EncodeToString(t.Hash[:])
 }
 
-// normalizePatterns returns the patterns to store. Older nodes misread a suffix such as "/...".
+// normalizePatterns returns the patterns to store. They have no suffix such as "/...".
 func normalizePatterns(texts []string) (patterns []string, err error) {
 	for _, text := range texts {
 		p, err := names.ParsePattern(text)

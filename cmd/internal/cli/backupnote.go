@@ -9,7 +9,7 @@ import (
 )
 
 // noteBackup tells a node of a successful backup or drill, for its status and dashboard. An error
-// does not spoil the success: the node may run an older release, or belong to another cluster.
+// does not spoil the success: the node may be stopped, or belong to another cluster.
 func noteBackup(ctx context.Context, node api.Transport, note api.BackupNote) {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()

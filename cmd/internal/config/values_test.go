@@ -45,7 +45,7 @@ func TestErrorsNameTheirCause(t *testing.T) {
 	}
 }
 
-// Release 2bacdab starts with each of these files.
+// Such files are in use, so a node must start with each of them.
 func TestDoubtfulSettingsAreWarnings(t *testing.T) {
 	read := func(file string) (*sample, *pflag.FlagSet, error) {
 		c, fs := new(sample), pflag.NewFlagSet("", pflag.ContinueOnError)

@@ -61,8 +61,7 @@ func (r *Resolver) BudgetForEdge() time.Duration {
 	return max(r.config.Flights.FetchBudget, 2*r.config.ListBudget)
 }
 
-// pushQuery is a special query that marks a peer's list request as a push notification. Nodes of
-// older releases reject it.
+// pushQuery is a special query that marks a peer's list request as a push notification.
 const pushQuery = "pushed"
 
 // maxPushRefreshes is how many cached answers are refreshed concurrently after a push.

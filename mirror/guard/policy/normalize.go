@@ -166,8 +166,8 @@ func (v *nodeDecoder) patterns(n *yaml.Node, forVersion string) (all []names.Pat
 }
 
 // wildcards replaces glob syntax with letters, so that a pattern can be validated as an import
-// path. Nodes that run an older release (commit 2bacdab) validate stored patterns this way. New
-// patterns must pass the same check, or those nodes could not read the policy.
+// path. A pattern that fails this check is probably a mistake, such as a regular expression, and a
+// rule with it would match nothing.
 var wildcards = strings.NewReplacer("*", "x", "?", "x", "[^", "x", "[", "x", "]", "x")
 
 func (v *nodeDecoder) pattern(n *yaml.Node, text, forVersion string) names.Pattern {

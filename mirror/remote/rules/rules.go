@@ -115,14 +115,13 @@ type document struct {
 
 // privateEntry is the JSON form of a [private.Entry].
 type privateEntry struct {
-	Match  string `json:"match"`
-	Public bool   `json:"public,omitzero"`
-	Served bool   `json:"served,omitzero"`
-	Anyone bool   `json:"anyone,omitzero"`
-	Git    bool   `json:"git,omitzero"`
-	Pages  bool   `json:"pages,omitzero"`
-	// Older edges ignore Uploads. They then cache lists as for a proxy, which is safe.
-	Uploads bool `json:"uploads,omitzero"`
+	Match   string `json:"match"`
+	Public  bool   `json:"public,omitzero"`
+	Served  bool   `json:"served,omitzero"`
+	Anyone  bool   `json:"anyone,omitzero"`
+	Git     bool   `json:"git,omitzero"`
+	Pages   bool   `json:"pages,omitzero"`
+	Uploads bool   `json:"uploads,omitzero"`
 }
 
 func (e privateEntry) kind() private.SourceKind {
