@@ -37,6 +37,7 @@ type Reader struct {
 	retentionEpoch atomic.Uint64                     // see Retention.Epoch
 	namesEpoch     atomic.Uint64                     // see Own.Epoch
 	moduleEpochs   moduleEpochs                      // see ModuleEpoch
+	responseEpochs moduleEpochs                      // see ResponseEpoch
 	publicCache    lru.Cache[string, publicVersions] // results of PublicVersions, by module path
 	damage         damageLog
 	verifiedHeads  headCache
@@ -142,6 +143,7 @@ func (c *DB) Update(f func(s Tx) error) error {
 	}
 
 	defer c.moduleEpochs.end()
+	defer c.responseEpochs.end()
 	err := Safely(repanicOnBugs, func() error {
 		// After a panic, db.Update would read the list of free pages again. If that is damaged too,
 		// it would never release its lock.
@@ -152,7 +154,7 @@ func (c *DB) Update(f func(s Tx) error) error {
 		defer tx.Rollback()
 
 		s := newTx(tx)
-		s.moduleEpochs = &c.moduleEpochs
+		s.moduleEpochs, s.responseEpochs = &c.moduleEpochs, &c.responseEpochs
 		if err := f(s); err != nil {
 			return err
 		}

@@ -77,6 +77,10 @@ func (tx Tx) putResponse(r artifact.Response) error {
 		return err
 	}
 
+	if r.Needed {
+		tx.responseEpochs.begin(string(r.ID[:]))
+	}
+
 	rows := tx.bucket(bucketResponses)
 	if len(others) >= responsesPerGroup {
 		evicted := slices.MinFunc(others, compareForEviction)
@@ -123,6 +127,11 @@ func (c *Reader) Response(ctx context.Context, id artifact.ResponseID) (artifact
 		}
 		return artifact.Response{}, nil
 	})
+}
+
+// ResponseEpoch is like [Reader.ModuleEpoch], but increases whenever a needed response is stored.
+func (c *Reader) ResponseEpoch(id artifact.ResponseID) uint64 {
+	return c.responseEpochs.counter(string(id[:])).Load() + 2*c.generation.Load()
 }
 
 // HasSpareRoom reports whether a response can be stored without evicting another one.

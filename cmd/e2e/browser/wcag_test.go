@@ -162,7 +162,7 @@ func TestBrowserCrowdedPagesAreAccessible(t *testing.T) {
 	b.wantAccessible("folded-readme")
 
 	b.open(p.URL + "/dependents/example.com/hello")
-	b.waitText("Earlier versions")
+	b.waitText("Other versions")
 	b.wantAccessible("earlier-versions")
 }
 

@@ -63,3 +63,28 @@ func TestDependentsAreIncompleteWhileAZipLacksItsGoMod(t *testing.T) {
 		t.Errorf("with the go.mod: got %v, incomplete %q, want one dependent", got.List, got.Incomplete)
 	}
 }
+
+func TestDependentIsJudgedByItsLatestVersion(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct{ real, deleted, want string }{
+		"the release requires a refused version": {"require a.org/lib v1.0.0", "require a.org/lib v1.1.0", ">refused<"},
+		"only the release requires it":           {"require a.org/lib v1.1.0", "go 1.21", ">up to date<"},
+		"only the deleted tag requires it":       {"go 1.21", "require a.org/lib v1.1.0", "its latest version, v1.0.0, does not"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			n := newNode(t)
+			n.add("a.org/lib@v1.0.0").Refusal = &artifact.PolicyError{}
+			n.add("a.org/lib@v1.1.0")
+			n.add("a.org/app@v1.0.0", "go.mod", c.real)
+			n.add("a.org/app@v1.1.0", "go.mod", c.deleted).Withdrawn = true
+
+			page := n.ask("", "/dependents/a.org/lib").Body.String()
+			if !strings.Contains(page, c.want) {
+				t.Errorf("want the state %q:\n%s", c.want, page)
+			}
+			if strings.Contains(page, "from=v1.0.0") {
+				t.Errorf("the page leads to a comparison that only an admin may see:\n%s", page)
+			}
+		})
+	}
+}

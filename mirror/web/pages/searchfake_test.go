@@ -16,6 +16,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/modquery"
 	"modmirror/mirror/guard/ledger"
 	"modmirror/mirror/guard/licence"
 	"modmirror/mirror/web/browse/index"
@@ -155,6 +156,14 @@ func (n *node) Epoch() (epoch uint64) {
 }
 
 func (n *node) PrivateEpoch() uint64 { return 0 }
+
+func (n *node) RulesEpoch(context.Context) uint64 { return n.Epoch() }
+
+func (n *node) TagsEpoch(string) uint64 { return 0 }
+
+func (n *node) Latest(ctx context.Context, path string, stored, candidates []string) (modquery.Latest, error) {
+	return n.stored.Latest(ctx, path, stored, candidates)
+}
 
 func (n *node) Removals(context.Context) (list []artifact.Removal, err error) {
 	n.change(func() { list = n.removals })

@@ -3,20 +3,18 @@ package stored
 import (
 	"bytes"
 	"net/http"
-	"slices"
 	"strings"
 
 	"golang.org/x/mod/modfile"
 	"golang.org/x/mod/module"
 	"golang.org/x/mod/semver"
 
-	"modmirror/mirror/artifact"
 	"modmirror/mirror/artifact/gomod"
 	"modmirror/mirror/artifact/modquery"
 	"modmirror/mirror/base/printable"
 )
 
-// Notices are the deprecation and the retractions in the newest stored go.mod of a module
+// Notices are the deprecation and the retractions that the author of a module has declared
 // (go.dev/ref/mod#go-mod-file-retract).
 type Notices struct {
 	Deprecated string // the deprecation message; empty if the module is not deprecated
@@ -45,24 +43,27 @@ func (n *Notices) Retraction(version string) (reason string, ok bool) {
 	return "", true
 }
 
-// noticesOf returns the deprecation and retractions from the newest of the given versions that has
-// a stored go.mod. If that file cannot be read, the result is empty.
-func (s *Modules) noticesOf(r *http.Request, path string, versions []string) *Notices {
-	versions = withoutIncompatible(versions)
-	for i := 0; i < maxSkipped && len(versions) > 0; i++ {
-		mv := modquery.Newest(path, versions)
-		status, err := s.Status(r, mv)
-		if err == nil && !status.Mod.IsZero() {
-			return s.noticesIn(r, mv, status.Mod.Digest)
-		}
-		versions = slices.DeleteFunc(versions, func(v string) bool { return v == mv.Version })
+// noticesOf returns the notices of a module, from the go.mod files that latest names.
+func (s *Modules) noticesOf(r *http.Request, path string, latest modquery.Latest) *Notices {
+	n := *s.noticesIn(r, module.Version{Path: path, Version: latest.Retracting})
+	if latest.Deprecating != latest.Retracting {
+		n.Deprecated = s.noticesIn(r, module.Version{Path: path, Version: latest.Deprecating}).Deprecated
 	}
-	return new(Notices)
+	return &n
 }
 
 // noticesIn returns the deprecation and retractions in the go.mod of mv, and caches them under that
-// file's digest.
-func (s *Modules) noticesIn(r *http.Request, mv module.Version, goMod artifact.Digest) *Notices {
+// file's digest. If mv has no version, or the file cannot be read, the result is empty.
+func (s *Modules) noticesIn(r *http.Request, mv module.Version) *Notices {
+	if mv.Version == "" {
+		return new(Notices)
+	}
+	status, err := s.Status(r, mv)
+	if err != nil {
+		return new(Notices)
+	}
+
+	goMod := status.Mod.Digest
 	if n, ok := s.notices.Get(goMod); ok {
 		return n
 	}

@@ -63,7 +63,8 @@ func (s *Modules) resolveIn(r *http.Request, modulePath, query string) (string, 
 	for _, versions := range [][]string{withZip, slices.Clone(all)} {
 		versions = slices.DeleteFunc(versions, func(version string) bool { return !matchesQuery(version, query) })
 		if len(versions) > 0 {
-			return s.pickBest(r, modulePath, versions, s.noticesOf(r, modulePath, all))
+			latest, err := s.Latest(r.Context(), modulePath, all, versions)
+			return latest.Version, err
 		}
 	}
 	return s.config.Node.Query(r, module.Version{Path: modulePath, Version: query})

@@ -13,6 +13,8 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/modquery"
+	"modmirror/mirror/fetch/resolve"
 	"modmirror/mirror/guard"
 	"modmirror/mirror/guard/advisory"
 	"modmirror/mirror/web/browse/index"
@@ -90,6 +92,22 @@ func (c indexCatalog) IsPrivate(man artifact.Manifest) bool {
 }
 
 func (c indexCatalog) PrivateEpoch() uint64 { return c.config.Private.Epoch() }
+
+func (c indexCatalog) Latest(ctx context.Context, path string, stored, candidates []string) (modquery.Latest, error) {
+	return c.config.Mirror.Viewer().Latest(ctx, path, stored, candidates)
+}
+
+// RulesEpoch adds the end of the next waiver, which the guard's epoch does not show.
+func (c indexCatalog) RulesEpoch(ctx context.Context) uint64 {
+	const anyPath = ""
+	epoch := c.config.Guard.Epoch()
+	rules, _ := c.config.Guard.Module(ctx, anyPath) // Latest reports the error
+	return epoch + uint64(rules.NextWaiverEnd().Unix())
+}
+
+func (c indexCatalog) TagsEpoch(path string) uint64 {
+	return c.ResponseEpoch(resolve.WithdrawalsID(path))
+}
 
 // Served returns the manifest of a version, or the zero manifest if the mirror refuses to serve it.
 func (c indexCatalog) Served(ctx context.Context, mv module.Version) (artifact.Manifest, error) {

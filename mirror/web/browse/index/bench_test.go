@@ -15,6 +15,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/modquery"
 )
 
 // generated is a catalog of public modules, and a reader. Each module has ten versions, each with 20
@@ -78,6 +79,13 @@ func (g generated) Open(_ context.Context, ref artifact.Ref) (File, error) {
 	}{bytes.NewReader(g.file(id/2-1, id%2 == 1)), io.NopCloser(nil)}, nil
 }
 
+func (generated) Latest(_ context.Context, path string, stored, candidates []string) (modquery.Latest, error) {
+	s := modquery.Stored{Path: path, Tagged: stored, Offered: stored, IsHarmful: func(string) bool { return false }}
+	s.GoMod = func(string) (modquery.GoMod, bool) { return modquery.GoMod{Exists: true}, true }
+	return s.Latest(candidates), nil
+}
+
+func (generated) TagsEpoch(string) uint64                              { return 0 }
 func (g generated) Len() int64                                         { return int64(g.versions) }
 func (generated) TimeAt(context.Context, int64) (time.Time, error)     { return time.Time{}, nil }
 func (generated) Removals(context.Context) ([]artifact.Removal, error) { return nil, nil }

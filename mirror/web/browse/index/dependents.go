@@ -2,11 +2,14 @@ package index
 
 import (
 	"cmp"
+	"context"
 	"iter"
 	"maps"
 	"slices"
 
 	"golang.org/x/mod/semver"
+
+	"modmirror/mirror/artifact/modquery"
 )
 
 // Requirement is a require line in the go.mod of a [Dependent].
@@ -16,14 +19,13 @@ type Requirement struct {
 	Indirect bool   `json:"indirect"`
 }
 
-// Dependent is a module that requires the queried module. The embedded Requirement comes from the
-// newest version that does so.
+// Dependent is a module that requires the queried module. The embedded Requirement comes from its
+// latest version, or else from the newest one that does so.
 type Dependent struct {
 	Path    string `json:"path"`
 	Private bool   `json:"private"`
 	Requirement
-	// Newest is the dependent's newest stored version, which may no longer require the queried
-	// module.
+	// Newest is the dependent's latest stored version, which may not require the queried module.
 	Newest string `json:"newest"`
 
 	head int32 // head of the module's linked list of edges; see Dependents.previous
@@ -33,6 +35,8 @@ type Dependent struct {
 type Dependents struct {
 	// Unread counts the versions whose go.mod is not on this node, or exceeds a limit.
 	Unread int
+	// Err is the reason why a dependent is missing whose latest version is unknown.
+	Err error
 
 	reader   Reader
 	versions []*version // all stored versions, indexed by edge.from
@@ -46,8 +50,8 @@ type Dependents struct {
 	groups   [numGroups][]compactDependent
 }
 
-// The groups of dependents, in display order. A dependent is current if its newest version requires
-// the queried module, and former if only older versions do.
+// The groups of dependents, in display order. A dependent is current if its latest version requires
+// the queried module, and former if only other versions do.
 const (
 	privateCurrent = iota
 	privateFormer
@@ -75,9 +79,9 @@ type compactDependent struct {
 	head   int32 // head of the module's linked list of edges; see Dependents.previous
 }
 
-// Dependents returns the modules that require path. For each, it picks the newest requiring version
-// that r may see. If onlyVersion is not empty, only requirements of exactly that version count.
-func (x *Index) Dependents(r Reader, path, onlyVersion string) *Dependents {
+// Dependents returns the modules that require path. It considers only versions that r may see. If
+// onlyVersion is not empty, only requirements of exactly that version count.
+func (x *Index) Dependents(ctx context.Context, r Reader, path, onlyVersion string) *Dependents {
 	x.mu.Lock()
 	s := x.stateLocked()
 	d := &Dependents{reader: r, versions: s.versions, required: s.required}
@@ -97,25 +101,32 @@ func (x *Index) Dependents(r Reader, path, onlyVersion string) *Dependents {
 		}
 	}
 
+	rulesEpoch := x.catalog.RulesEpoch(ctx)
 	heads := d.linkEdges(len(entries), onlyVersion)
 	for _, dependent := range entries {
 		head := heads[dependent.id]
 		if head == 0 || dependent.path == path || !r.MayRead(dependent.path) {
 			continue
 		}
-		e, ok := d.newestVisibleEdge(head)
-		if !ok {
+		edges := d.sortedEdges(head)
+		i := slices.IndexFunc(edges, func(e edge) bool { return shows(r, d.versions[e.from]) })
+		if i < 0 {
 			continue
 		}
 
-		v := d.versions[e.from]
-		newest := dependent.newest.Load()
-		if v != newest {
-			newest = cmp.Or(x.newestVisible(r, dependent), v)
+		latest := d.versions[edges[i].from]
+		if dependent.count.Load() > 1 {
+			selected, err := x.latestWithGoMod(ctx, r, dependent, rulesEpoch)
+			if err != nil {
+				d.Err = err
+				continue
+			}
+			latest = cmp.Or(selected, latest)
 		}
 
-		group := groupOf(dependent.private.Load(), v == newest)
-		d.groups[group] = append(d.groups[group], compactDependent{edge: e, newest: newest, head: head})
+		current := slices.IndexFunc(edges, func(e edge) bool { return d.versions[e.from] == latest })
+		group := groupOf(dependent.private.Load(), current >= 0)
+		d.groups[group] = append(d.groups[group], compactDependent{edge: edges[max(i, current)], newest: latest, head: head})
 	}
 	return d
 }
@@ -138,7 +149,7 @@ func (d *Dependents) linkEdges(numModules int, onlyVersion string) []int32 {
 }
 
 // All yields the dependents, private modules before public ones. Within each group, modules whose
-// newest version has dropped the requirement come last.
+// latest version lacks the requirement come last.
 func (d *Dependents) All() iter.Seq[Dependent] {
 	return func(yield func(Dependent) bool) {
 		for i, group := range d.groups {
@@ -158,7 +169,7 @@ func (d *Dependents) All() iter.Seq[Dependent] {
 	}
 }
 
-// IsCurrent reports whether the requirement comes from the dependent's newest version.
+// IsCurrent reports whether the requirement comes from the dependent's latest version.
 func (d Dependent) IsCurrent() bool { return d.Version == d.Newest }
 
 // sortedEdges returns the require lines of one dependent, those of its newest version first. link
@@ -173,21 +184,10 @@ func (d *Dependents) sortedEdges(link int32) []edge {
 	return d.buffer
 }
 
-// newestVisibleEdge searches one dependent's linked list of requirements, which starts at head. It
-// returns the requirement from the newest version that the reader may see.
-func (d *Dependents) newestVisibleEdge(head int32) (edge, bool) {
-	for _, e := range d.sortedEdges(head) {
-		if shows(d.reader, d.versions[e.from]) {
-			return e, true
-		}
-	}
-	return edge{}, false
-}
-
 // compare orders two require lines by the version whose go.mod contains them, newest first. If a
 // go.mod requires the same module twice, the higher requirement comes first.
 func (d *Dependents) compare(a, b edge) int {
-	if order := newestFirst(d.versions[a.from], d.versions[b.from]); order != 0 {
+	if order := modquery.CompareLatest(d.versions[b.from].name, d.versions[a.from].name); order != 0 {
 		return order
 	}
 	return semver.Compare(d.required[b.requiredID()], d.required[a.requiredID()])
@@ -201,8 +201,8 @@ func (d *Dependents) requirement(e edge) Requirement {
 	}
 }
 
-// Earlier returns up to ten other versions of the queried module that a dependent required in the
-// past. Each is paired with the dependent's newest version that required it.
+// Earlier returns up to ten other versions of the queried module that other versions of a
+// dependent require. Each is paired with the dependent's newest version that required it.
 func (d *Dependents) Earlier(of Dependent) (list []Requirement) {
 	const maxEarlier = 10
 

@@ -8,7 +8,6 @@ import (
 	"strings"
 
 	"golang.org/x/mod/module"
-	"golang.org/x/mod/semver"
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/artifact/gomod"
@@ -90,7 +89,7 @@ func (x *Index) followRemovals(ctx context.Context, s *state) error {
 				continue
 			}
 			if wasRemoved := v.gone.Swap(removed[mv]); wasRemoved != removed[mv] {
-				v.entry.updateNewest()
+				v.entry.updateLast()
 			}
 		}
 	}
@@ -102,14 +101,14 @@ func (x *Index) followRemovals(ctx context.Context, s *state) error {
 	return nil
 }
 
-func (e *entry) updateNewest() {
-	var newest *version
+func (e *entry) updateLast() {
+	var last *version
 	for _, v := range e.versions {
-		if !v.gone.Load() && (newest == nil || newestFirst(v, newest) < 0) {
-			newest = v
+		if !v.gone.Load() {
+			last = v
 		}
 	}
-	e.newest.Store(newest)
+	e.last.Store(last)
 }
 
 // add indexes the version in a manifest, or updates it if it is already indexed.
@@ -195,11 +194,6 @@ func (s *state) addVersion(mv module.Version, goMod uint64) *version {
 	}
 
 	v := &version{entry: e, name: strings.Clone(mv.Version), goMod: goMod}
-	if semver.Prerelease(v.name) == "" {
-		v.rank = rankRelease
-	} else if !module.IsPseudoVersion(v.name) {
-		v.rank = rankPrerelease
-	}
 	v.gone.Store(s.removed[mv])
 
 	old := s.find(mv)
@@ -208,13 +202,15 @@ func (s *state) addVersion(mv module.Version, goMod uint64) *version {
 	}
 	s.versions = append(s.versions, v)
 	e.versions = append(e.versions, v)
+	e.count.Add(1)
 
 	if old != nil {
+		old.replaced.Store(true)
 		old.gone.Store(true)
 		delete(s.onlyZip, old)
 	}
-	if newest := e.newest.Load(); !v.gone.Load() && (newest == nil || newestFirst(v, newest) <= 0) {
-		e.newest.Store(v)
+	if !v.gone.Load() {
+		e.last.Store(v)
 	}
 	return v
 }
@@ -237,7 +233,7 @@ func (x *Index) retryMissing(ctx context.Context, s *state) {
 	}
 }
 
-// addGoMod indexes the requirements and retractions of a go.mod. If the file cannot be read yet,
+// addGoMod indexes the requirements of a go.mod. If the file cannot be read yet,
 // addGoMod queues it for retryMissing.
 func (x *Index) addGoMod(ctx context.Context, s *state, m missingGoMod) {
 	data, readErr := x.readGoMod(ctx, m.ref)
@@ -258,7 +254,6 @@ func (x *Index) addGoMod(ctx context.Context, s *state, m missingGoMod) {
 		s.skipped = append(s.skipped, v)
 	default:
 		s.countUses(v, f)
-		s.recordRetractions(v, f)
 	}
 }
 

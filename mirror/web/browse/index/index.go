@@ -2,8 +2,8 @@
 //
 // Each node keeps its own index in memory, and can always rebuild it from the catalog and the
 // stored zips. The index holds the path and requirements of every stored version. For each module,
-// it holds the packages and synopses of the newest version that clients can download. For private
-// modules, it also holds the exported identifiers.
+// it holds the packages and synopses of the latest version that clients can download. For private
+// modules, it also holds the exported identifiers. [Catalog.Latest] decides which version that is.
 //
 // The index is updated lazily: each query makes it read the catalog's changes since the previous
 // one. It therefore costs nothing at startup or on an idle node. Indexing is throttled while
@@ -35,10 +35,9 @@ import (
 	"time"
 
 	"golang.org/x/mod/module"
-	"golang.org/x/mod/semver"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/artifact/gomod"
+	"modmirror/mirror/artifact/modquery"
 )
 
 // Catalog is the part of the node's catalog that the index follows.
@@ -59,6 +58,13 @@ type Catalog interface {
 	IsPrivate(man artifact.Manifest) bool
 	// PrivateEpoch returns a number that changes when the results of IsPrivate may change.
 	PrivateEpoch() uint64
+	// Latest returns the candidate that the go command would select among the stored versions.
+	Latest(ctx context.Context, path string, stored, candidates []string) (modquery.Latest, error)
+	// RulesEpoch returns a number that changes whenever an allowed version may have become refused.
+	RulesEpoch(ctx context.Context) uint64
+	// TagsEpoch returns a number that increases whenever a tag of a private module is deleted, or
+	// returns. It must not block.
+	TagsEpoch(path string) uint64
 	// Served returns a version's manifest, or the zero Manifest if the mirror refuses that version.
 	Served(ctx context.Context, mv module.Version) (artifact.Manifest, error)
 	// Open opens an artifact on this node's disk. The error may be [ErrInBucket].
@@ -132,7 +138,6 @@ type zipState struct {
 	// inBucket holds the modules that were not indexed because their zip is in the bucket but not
 	// on this node's disk. The value is true if a search has asked for the zip to be downloaded.
 	inBucket       map[*entry]bool
-	retracted      map[*entry]gomod.Retractions
 	publicZipBytes int64
 }
 
@@ -143,15 +148,15 @@ type entry struct {
 	lowerPath      string // path in lower case
 	unversionedLen int32  // length of the path without its major version
 	private        atomic.Bool
-	newest         atomic.Pointer[version] // nil if all versions have been removed
+	last           atomic.Pointer[version] // the version that was stored last; nil if all have been removed
+	count          atomic.Int32            // the length of versions
+	latestGoMod    atomic.Pointer[latestGoMod]
 	packages       atomic.Pointer[packageList]
 	requirers      atomic.Pointer[requirers] // the versions that require this module, or nil
 	// zips counts the versions of a public module whose zip was stored, as a measure of popularity.
 	zips atomic.Int32
 
-	// newestGoMod is the newest version whose go.mod was not synthesized. That file determines the
-	// module's retractions.
-	newestGoMod *version
+	tagsEpoch uint64 // the value of [Catalog.TagsEpoch] when the module was last queued
 	// recheck is true if the module must be reindexed periodically. The newest version that clients
 	// can download may change without a change in the catalog, for example when it becomes old
 	// enough for the policy.
@@ -161,31 +166,15 @@ type entry struct {
 
 // version is a stored version.
 type version struct {
-	entry  *entry
-	name   string
-	goMod  uint64 // shortDigest of the go.mod, or 0 if none is stored
-	rank   uint8  // rankRelease, rankPrerelease or rankPseudo
-	hasZip atomic.Bool
-	gone   atomic.Bool // the version was removed, or stored again with a different go.mod
+	entry    *entry
+	name     string
+	goMod    uint64 // shortDigest of the go.mod, or 0 if none is stored
+	hasZip   atomic.Bool
+	replaced atomic.Bool // the version was stored again with a different go.mod
+	gone     atomic.Bool // the version was removed or replaced
 }
-
-// The kinds of version, from least to most preferred.
-const (
-	rankPseudo = iota
-	rankPrerelease
-	rankRelease
-)
 
 func (v *version) module() module.Version { return module.Version{Path: v.entry.path, Version: v.name} }
-
-// newestFirst orders versions the way @latest chooses them: releases, then prereleases, then
-// pseudo-versions, each from newest to oldest.
-func newestFirst(a, b *version) int {
-	if a.rank != b.rank {
-		return int(b.rank) - int(a.rank)
-	}
-	return semver.Compare(b.name, a.name)
-}
 
 // New returns an empty index, which caches the package lists of public modules in the given file.
 // The downloads function must return the node's count of module requests; indexing is throttled
@@ -219,7 +208,6 @@ func newState(privateEpoch uint64) *state {
 		zipState: zipState{
 			pending:     map[*entry]int{},
 			inBucket:    map[*entry]bool{},
-			retracted:   map[*entry]gomod.Retractions{},
 			privatePart: partition{private: true, maxBytes: 64 << 20, maxModuleBytes: 4 << 20},
 			publicPart:  partition{maxBytes: 24 << 20, maxModuleBytes: 512 << 10},
 		},
@@ -280,27 +268,15 @@ func shows(r Reader, v *version) bool {
 	return v != nil && !v.gone.Load() && (!v.entry.private.Load() || r.Shows(v.module()))
 }
 
-// newestVisible returns the newest version of e that r may see, or nil. The caller must also check
-// [Reader.MayRead].
-func (x *Index) newestVisible(r Reader, e *entry) *version {
-	if v := e.newest.Load(); v == nil || shows(r, v) {
-		return v
-	}
-
-	for _, v := range x.versionsOf(e) {
-		if shows(r, v) {
-			return v
-		}
-	}
-	return nil
+// showsAny reports whether r may see a version of e. The caller must also check [Reader.MayRead].
+func (x *Index) showsAny(r Reader, e *entry) bool {
+	isShown := func(v *version) bool { return shows(r, v) }
+	return isShown(e.last.Load()) || slices.ContainsFunc(x.versionsOf(e), isShown)
 }
 
-// versionsOf returns the versions of e, newest first.
+// versionsOf returns the versions of e. The caller must not change them.
 func (x *Index) versionsOf(e *entry) []*version {
 	x.mu.Lock()
-	all := slices.Clone(e.versions)
-	x.mu.Unlock()
-
-	slices.SortFunc(all, newestFirst)
-	return all
+	defer x.mu.Unlock()
+	return e.versions
 }

@@ -147,7 +147,7 @@ func (x *Index) Search(r Reader, text string, order []string, offset, limit int)
 		// reveal whether a hidden module matches.
 		private := e.private.Load()
 		packages := e.packages.Load()
-		if e.newest.Load() == nil || private && !r.MayRead(e.path) {
+		if e.last.Load() == nil || private && !r.MayRead(e.path) {
 			continue
 		}
 
@@ -258,7 +258,7 @@ func (x *Index) filterVisible(r Reader, found []match) []match {
 		return found[:0]
 	case packages != nil && (!private || r.MayDownload(packages.version.module())):
 		return found
-	case module.pathMatches && x.newestVisible(r, e) != nil: // show the module without its packages
+	case module.pathMatches && x.showsAny(r, e): // show the module without its packages
 		module.packages = nil
 		return append(found[:0], module)
 	}

@@ -19,8 +19,8 @@ type requirers struct {
 	public atomic.Int32 // number of require lines in edges that come from public modules
 }
 
-// vote lists the modules that a private module's newest version requires. Modules that the
-// company's own code depends on rank higher in search results.
+// vote lists the modules that a private module's last stored version requires. Modules that
+// the company's own code depends on rank higher in search results.
 type vote struct {
 	version  *version
 	requires []*requirers
@@ -44,7 +44,7 @@ func (s *state) countUses(v *version, f *gomod.File) {
 		}
 	}
 
-	if private && v == v.entry.newest.Load() {
+	if private && v == v.entry.last.Load() {
 		s.votes[v.entry] = own
 	}
 }

@@ -68,6 +68,7 @@ func (x *Index) UpdateNames(ctx context.Context, r Reader, text string) {
 	x.mu.Lock()
 	s := x.stateLocked()
 	synced := s.synced
+	x.queueRetagged(s)
 	x.mu.Unlock()
 
 	x.updatePartition(ctx, r, s, &s.privatePart, &x.jobs.privateIndexer)
@@ -122,7 +123,7 @@ func (x *Index) updatePartition(ctx context.Context, r Reader, s *state, part *p
 }
 
 func (x *Index) isModuleVisible(r Reader, e *entry) bool {
-	return r.MayRead(e.path) && x.newestVisible(r, e) != nil
+	return r.MayRead(e.path) && x.showsAny(r, e)
 }
 
 // pendingIn returns the modules of part that need reindexing. The caller must hold Index.mu.
@@ -255,35 +256,40 @@ func (s *state) recordOutcome(e *entry, changes int, err error) {
 	}
 }
 
-// newestPackages returns the package list of the newest version whose zip clients can download. It
-// sets isNewest to false if it had to skip a newer version that is refused.
+// newestPackages returns the package list of the latest version whose zip clients can download. It
+// sets isNewest to false if it had to skip a newer version.
 func (x *Index) newestPackages(ctx context.Context, p *throttle, s *state, part *partition, e *entry) (
 	_ *packageList, isNewest bool, _ error) {
 	old := e.packages.Load()
-	tried := 0
+	var skipped []*version
+	isCandidate := func(v *version) bool { return v.hasZip.Load() && !slices.Contains(skipped, v) }
 
-	for v := range x.candidates(s, e) {
-		if tried == maxRefused {
+	for len(skipped) < maxRefused {
+		v, isHighest, err := x.latestAmong(ctx, e, isCandidate)
+		if err != nil {
+			return nil, false, err
+		}
+		if v == nil {
 			break
 		}
-		tried++
 
 		man, err := x.catalog.Served(ctx, v.module())
 		if err != nil {
 			return nil, false, err
 		}
-		if man.Zip.IsZero() {
-			continue // the version is refused, or its zip was dropped
+		if man.Zip.IsZero() { // the version is refused, or its zip was dropped
+			skipped = append(skipped, v)
+			continue
 		}
 
-		isNewest = tried == 1
+		isNewest = isHighest && len(skipped) == 0
 		if v == old.version && shortDigest(man.Zip) == old.zip {
 			return old, isNewest, nil
 		}
 		list, err := x.readZip(ctx, p, s, part, v, man)
 		return list, isNewest, err
 	}
-	return noPackages, tried == 0, nil
+	return noPackages, len(skipped) == 0, nil
 }
 
 // readZip returns the package list of v, from the cache file if possible and otherwise from the

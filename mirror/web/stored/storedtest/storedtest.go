@@ -9,6 +9,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"errors"
 	"maps"
 	"net/http"
 	"slices"
@@ -47,6 +48,7 @@ type Version struct {
 	Refusal    error
 	Advisories []stored.Advisory
 	Upstream   bool          // the version is not stored yet, but can be fetched
+	Withdrawn  bool          // its tag was deleted
 	Branch     string        // a branch name that resolves to this version
 	Age        time.Duration // subtracted from [Released] to give this version's release time
 }
@@ -175,6 +177,18 @@ func (f *Fake) Recommended(r *http.Request, path string, listed []string, _ *art
 	return slices.MaxFunc(versions, modquery.CompareLatest), nil
 }
 
+// Latest implements [stored.Viewer].
+func (f *Fake) Latest(_ context.Context, path string, stored, candidates []string) (modquery.Latest, error) {
+	at := func(version string) Version { return f.lookup(module.Version{Path: path, Version: version}) }
+
+	s := modquery.Stored{Path: path}
+	s.Tagged = slices.DeleteFunc(slices.Clone(stored), func(v string) bool { return at(v).Withdrawn })
+	s.Offered = slices.DeleteFunc(slices.Clone(s.Tagged), func(v string) bool { return at(v).Refusal != nil })
+	s.GoMod = func(v string) (modquery.GoMod, bool) { return modquery.ParseGoMod(path, at(v).Mod), at(v).Mod != nil }
+	s.IsHarmful = func(v string) bool { return errors.As(at(v).Refusal, new(*artifact.RemovedError)) }
+	return s.Latest(candidates), nil
+}
+
 // Status implements [stored.Viewer].
 func (f *Fake) Status(r *http.Request, mv module.Version) (s mirror.Status, err error) {
 	if err := f.MayRead(r, mv.Path); err != nil {
@@ -182,7 +196,7 @@ func (f *Fake) Status(r *http.Request, mv module.Version) (s mirror.Status, err 
 	}
 
 	v := f.lookup(mv)
-	s.Module, s.Refusal = mv, v.Refusal
+	s.Module, s.Refusal, s.Withdrawn = mv, v.Refusal, v.Withdrawn
 	if !v.Upstream {
 		s.Released = Released.Add(-v.Age)
 		s.ModSum, s.ZipSum = "h1:mod"+mv.Version, "h1:zip"+mv.Version
