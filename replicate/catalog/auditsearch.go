@@ -48,11 +48,27 @@ func (f AuditFilter) matches(a Audit, details string) bool {
 	if !f.hasNumber(a.Number) || !f.overlaps(a.Time, a.Time) || !f.hasAction(a.Action) {
 		return false
 	}
-	if f.Actor != "" && !strings.HasSuffix(lowerASCII(" "+a.Actor), lowerASCII(" "+f.Actor)) {
+	isActor := func(name string) bool { return strings.HasSuffix(lowerASCII(" "+a.Actor), lowerASCII(" "+name)) }
+	if f.Actor != "" && !slices.ContainsFunc(spellings(f.Actor), isActor) {
 		return false
 	}
-	return f.Text == "" ||
-		strings.Contains(strings.ToLower(a.Actor+" "+a.Action+" "+a.Reason+details), strings.ToLower(f.Text))
+	return f.Text == "" || Mentions(a.Actor+" "+a.Action+" "+a.Reason+details, f.Text)
+}
+
+// Mentions reports whether text contains a search term, ignoring case. The term may name a person as
+// the identity provider does, without the escapes of [PersonName].
+func Mentions(text, term string) bool {
+	text = strings.ToLower(text)
+	return slices.ContainsFunc(spellings(term), func(s string) bool { return strings.Contains(text, strings.ToLower(s)) })
+}
+
+// spellings returns a search term, and its words as [PersonName] writes them if that differs.
+func spellings(term string) []string {
+	words := strings.Split(term, " ")
+	for i, word := range words {
+		words[i] = PersonName(word)
+	}
+	return slices.Compact([]string{term, strings.Join(words, " ")})
 }
 
 func (f AuditFilter) hasNumber(n int64) bool { return n > f.After && (f.Before == 0 || n < f.Before) }
@@ -108,7 +124,9 @@ func (s *auditSearch) openLists() {
 
 	for key := range withPrefix(s.bucket(bucketAuditIndex), []byte{indexCount}) {
 		if action := string(key[1:]); s.filter.hasAction(action) {
-			s.lists = append(s.lists, s.list(bucketAuditIndex, actionPrefix(s.filter.Actor, action)))
+			for _, actor := range spellings(s.filter.Actor) {
+				s.lists = append(s.lists, s.list(bucketAuditIndex, actionPrefix(actor, action)))
+			}
 		}
 	}
 }
