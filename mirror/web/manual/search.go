@@ -43,11 +43,15 @@ var synonyms = map[string]string{
 	"whitelist":    "allowlist",
 }
 
+// idioms replaces the phrases whose words mean something else on their own.
+var idioms = strings.NewReplacer("what's new", "changelog", "what’s new", "changelog", "whats new", "changelog",
+	"what is new", "changelog", "release notes", "changelog")
+
 // parseQuery returns the stems of the query's words, and the whole query as a phrase. Punctuation
 // inside a word stays, so flags and metrics can be found by their full names.
 func parseQuery(query string) (terms []string, phrase string) {
 	unquoted := strings.NewReplacer(`"`, " ", "`", " ").Replace(strings.ToValidUTF8(query, " "))
-	fields := strings.Fields(fold(unquoted))
+	fields := strings.Fields(idioms.Replace(fold(unquoted)))
 	phrase = strings.Join(fields, " ")
 
 	for _, word := range fields {

@@ -149,6 +149,9 @@ func TestSearchAnswersQuestions(t *testing.T) {
 		"prewarm":      "clients-and-balancers#warm-the-mirror",
 		"downgrade":    "upgrade#",
 
+		"What's new?":      "changelog#",
+		"compare versions": "developers#compare-versions",
+
 		"blacklist zebras": "policy#allowlist-and-denylist",
 	} {
 		var got []string
