@@ -50,7 +50,7 @@ func (q RequestQuery) Filter(now time.Time) (f RequestFilter, err error) {
 
 	switch {
 	case q.Since != "" && q.At != "":
-		err = errors.New("at selects its own period, so leave out since")
+		err = errors.New(`give either a period with "since" or a time with "at", not both`)
 	case q.Since != "":
 		f.Since, err = pastMoment("since", q.Since, now)
 	case q.At != "":
