@@ -1,6 +1,7 @@
 package account
 
 import (
+	"crypto/rand"
 	"net/http"
 	"net/netip"
 	"net/url"
@@ -20,6 +21,26 @@ import (
 // The prefix __Host- keeps other hosts of the domain from setting the cookie (RFC 6265bis, section
 // 4.1.3.2). Not all browsers accept it over http on loopback, so the name has no prefix there.
 const sessionCookie = "modmirror-session"
+
+// Two tabs that sign in at once get two sessions, and one cookie overwrites the other. So each session
+// also has a cookie with a name of its own, by which a sign-out finds it. It authenticates no request.
+const (
+	backupPrefix = "modmirror-signout-"
+	maxBackups   = 8 // per request; each costs a commit
+)
+
+// setSession gives the browser a new session, in place of those that it has sent.
+func setSession(w http.ResponseWriter, r *http.Request, secret string, lifetime time.Duration) {
+	setCookie(w, r, sessionCookie, secret, lifetime)
+	setCookie(w, r, backupPrefix+rand.Text()[:8], secret, lifetime)
+	deleteBackups(w, r)
+}
+
+func deleteBackups(w http.ResponseWriter, r *http.Request) {
+	for _, name := range cookieNames(r, backupPrefix) {
+		deleteCookie(w, r, name)
+	}
+}
 
 // keepsCookies reports whether a browser would store a Secure cookie for this request, which
 // requires https or a loopback host.

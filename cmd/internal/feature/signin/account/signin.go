@@ -127,7 +127,7 @@ func (p *Pages) finishSignIn(w http.ResponseWriter, r *http.Request) error {
 		return p.sendSignIn(w, r, page, p.originalError(r.Context(), a, err))
 	}
 
-	setCookie(w, r, sessionCookie, secret, expires.Sub(p.config.People.Now()))
+	setSession(w, r, secret, expires.Sub(p.config.People.Now()))
 	markFresh(w, r, page.Next)
 	layout.Redirect(w, r, page.Next)
 	return nil
@@ -152,7 +152,7 @@ func (p *Pages) redeem(r *http.Request, provider *oidc.Provider,
 		return "", expires, err
 	}
 
-	if err := p.endSession(r); err != nil {
+	if err := p.endSessions(r); err != nil {
 		return "", expires, err
 	}
 
@@ -183,7 +183,7 @@ func (p *Pages) signInWithToken(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return p.sendSignIn(w, r, page, err)
 	}
-	if err := p.endSession(r); err != nil {
+	if err := p.endSessions(r); err != nil {
 		return p.sendSignIn(w, r, page, err)
 	}
 
@@ -192,21 +192,35 @@ func (p *Pages) signInWithToken(w http.ResponseWriter, r *http.Request) error {
 		return p.sendSignIn(w, r, page, err)
 	}
 
-	setCookie(w, r, sessionCookie, secret, token.Expires.Sub(p.config.People.Now()))
+	setSession(w, r, secret, token.Expires.Sub(p.config.People.Now()))
 	layout.Redirect(w, r, page.Next)
 	return nil
 }
 
-// endSession revokes the session in the browser's cookie. A sign-in calls it before it replaces the
-// cookie, so a browser has only one session, and a sign-out leaves none.
-func (p *Pages) endSession(r *http.Request) error {
-	return p.config.People.EndSession(r.Context(), SessionSecret(r))
+// endSessions revokes the sessions in the browser's cookies. A sign-in calls it before it replaces
+// them, so a sign-out leaves none.
+func (p *Pages) endSessions(r *http.Request) error {
+	current := SessionSecret(r)
+	if err := p.config.People.EndSession(r.Context(), current); err != nil {
+		return err
+	}
+
+	backups := cookieNames(r, backupPrefix)
+	for _, name := range backups[:min(len(backups), maxBackups)] {
+		if secret := cookieValue(r, name); secret != current {
+			if err := p.config.People.EndSession(r.Context(), secret); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }
 
-// signOut revokes the session. It deletes the cookie even if the revocation fails.
+// signOut revokes the session. It deletes the cookies even if the revocation fails.
 func (p *Pages) signOut(w http.ResponseWriter, r *http.Request) error {
 	deleteCookie(w, r, sessionCookie)
-	if err := p.endSession(r); err != nil {
+	deleteBackups(w, r)
+	if err := p.endSessions(r); err != nil {
 		return layout.Errorf(http.StatusServiceUnavailable, "This browser is signed out, but the mirror cannot revoke "+
 			"the session now. It ends when it expires, or when you revoke it on your account page.")
 	}
