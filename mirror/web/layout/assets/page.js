@@ -113,6 +113,16 @@
   }
   setInterval(() => ages(document), 1000);
 
+  // A double click would send a form twice, and hide the first response. After a few seconds, a person
+  // who has stopped the request can send it again.
+  let sentAt = -Infinity;
+  document.addEventListener("submit", (e) => {
+    if (e.target.method !== "post") return;
+    if (e.timeStamp - sentAt < 3000) e.preventDefault();
+    else sentAt = e.timeStamp;
+  });
+  window.addEventListener("pageshow", (e) => { if (e.persisted) sentAt = -Infinity; });
+
   // Safari's keyboard cannot scroll a block without a tabindex. Only blocks that overflow get one,
   // because a package can have thousands.
   const blocks = new ResizeObserver((entries) => {

@@ -9,6 +9,7 @@ package console
 
 import (
 	"cmp"
+	"context"
 	"embed"
 	"html/template"
 	"net/http"
@@ -48,6 +49,8 @@ type Config struct {
 	Proxies   fairshare.Proxies
 	Observer  *cluster.Observer
 	Usage     func(*http.Request, usage.Period) usage.Figures
+	// Confirm waits briefly, and names the places that lack a change which this node has applied.
+	Confirm func(context.Context) api.Confirmation
 
 	// Bindings returns the operator API. It is a function because the route table contains these
 	// pages.
@@ -79,7 +82,7 @@ var tabs = []tab{
 	{"tokens", "Tokens", showTokens, map[string]func(*pageState) error{
 		"add":    addToken,
 		"rotate": rotate,
-		"revoke": revoke,
+		"revoke": revokeOnce,
 	}},
 	{"removals", "Removals", showRemovals, map[string]func(*pageState) error{"change": changeRemoval}},
 	{"ledger", "Downloads", showLedger, nil},

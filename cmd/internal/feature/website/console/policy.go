@@ -159,10 +159,16 @@ func applyPolicy(v *pageState) error {
 	q := api.PolicyRequest{Text: unixLines(v.Form.Get("text")), Replaces: &replaces}
 	p, err := call(v, api.ApplyPolicy, q)
 	if err != nil {
+		// The first half of a double click may have won. If its text differs, the call fails again.
+		if current, _ := v.policy(currentPolicy); v.isOwnSuccessor(current, replaces) {
+			p, err = call(v, api.ApplyPolicy, q)
+		}
+	}
+	if err != nil {
 		return err
 	}
 
-	if p.Unchanged {
+	if p.Unchanged && !v.isOwnSuccessor(p, replaces) {
 		v.showOutcome(layout.Note, p.Confirmation, "Nothing has changed: policy %d has this text already.", p.Version)
 	} else {
 		v.showSuccess(p.Confirmation, "Policy %d is in force.", p.Version)

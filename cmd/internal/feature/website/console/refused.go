@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net/http"
 	"slices"
+	"strings"
 	"time"
 
 	"golang.org/x/mod/module"
@@ -45,6 +46,19 @@ type refusedPage struct {
 // a "check" field may also contact the checksum database and the module's source, just as a
 // download would. Any other POST requests a waiver.
 func (c *Console) Refused() http.Handler { return c.config.Site.Handler(c.serveRefused) }
+
+// RequestsWaiver reports whether r is the form that requests a waiver. It reads only a small body,
+// because the sender may be anonymous.
+func RequestsWaiver(w http.ResponseWriter, r *http.Request) bool {
+	const maxBytes = 8 << 10 // the longest reason, with escapes
+	isSmall := 0 < r.ContentLength && r.ContentLength <= maxBytes
+	if !isSmall || !strings.HasPrefix(r.URL.Path, "/refused/") {
+		return false
+	}
+
+	form, err := layout.ReadForm(w, r, maxBytes)
+	return err == nil && form.Has("reason")
+}
 
 func (c *Console) serveRefused(w http.ResponseWriter, r *http.Request) error {
 	mv, rest, err := layout.ParseTarget(r, "/refused/")

@@ -69,9 +69,13 @@ func approve(v *pageState) error { return decide(v, api.ApproveWaiver) }
 func decline(v *pageState) error { return decide(v, api.DeclineWaiver) }
 
 func decide(v *pageState, e api.Endpoint[api.WaiverDecision, api.Waiver]) error {
-	w, err := call(v, e, api.WaiverDecision{ID: v.field("id"), Until: v.field("until"), Reason: v.field("reason")})
+	q := api.WaiverDecision{ID: v.field("id"), Until: v.field("until"), Reason: v.field("reason")}
+	w, err := call(v, e, q)
 	if err != nil {
-		return err
+		var isRepeat bool
+		if w, isRepeat = v.ownDecision(q, e.Spec == api.ApproveWaiver.Spec); !isRepeat {
+			return err
+		}
 	}
 
 	verdict := layout.OK
