@@ -12,24 +12,16 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/web/stored"
 )
 
 // arrival describes a stored module.
 type arrival struct {
-	module.Version       // the highest version, preferably with a zip
+	module.Version       // the version whose zip was stored last, or else the first one
 	position       int64 // sequence number of the catalog change that stored that version
 
-	lastZip  storedZip // the most recently stored zip; zero if there is none
 	versions int
 	zips     int
 	bytes    int64 // of the zips
-}
-
-// storedZip says when the zip of a version was stored.
-type storedZip struct {
-	version  string
-	position int64
 }
 
 // trackedModule is an arrival with the data that keeps its sums right when a version changes.
@@ -167,8 +159,5 @@ func (a *arrivals) add(change artifact.Change) {
 		return
 	}
 
-	if m.lastZip.version == "" || stored.Compare(version, m.Version.Version) > 0 {
-		m.Version.Version, m.position = version, change.Seq
-	}
-	m.lastZip = storedZip{version: version, position: change.Seq}
+	m.Version.Version, m.position = version, change.Seq
 }

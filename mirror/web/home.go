@@ -94,7 +94,7 @@ func (p *Page) addModules(r *http.Request, h *homePage) error {
 		return err
 	}
 
-	withZip := slices.DeleteFunc(all, func(a arrival) bool { return a.lastZip.version == "" })
+	withZip := slices.DeleteFunc(all, func(a arrival) bool { return a.zips == 0 })
 	if h.Stored, err = p.recentlyStored(r, withZip); err != nil {
 		return err
 	}
@@ -159,10 +159,10 @@ func (p *Page) mostUsed(r *http.Request, v stored.Inventory) ([]*stored.Version,
 
 // recentlyStored returns the versions that were stored last, one for each module. It sorts modules.
 func (p *Page) recentlyStored(r *http.Request, modules []arrival) (rows []storedRow, _ error) {
-	slices.SortFunc(modules, func(a, b arrival) int { return cmp.Compare(b.lastZip.position, a.lastZip.position) })
+	slices.SortFunc(modules, newestFirst)
 	var candidates []module.Version
 	for _, a := range modules {
-		candidates = append(candidates, module.Version{Path: a.Path, Version: a.lastZip.version})
+		candidates = append(candidates, a.Version)
 	}
 
 	served, err := p.firstServed(r, candidates, storedRows)
@@ -172,18 +172,28 @@ func (p *Page) recentlyStored(r *http.Request, modules []arrival) (rows []stored
 	return rows, err
 }
 
-// recentReleases returns the most recent releases of the given modules, which it sorts. It goes by
-// release date, so an old version is omitted even if it was first fetched today.
+// recentReleases returns the latest versions of the given modules, if they are recent. It goes by
+// release date, so an old version is omitted even if it was first fetched today. It sorts modules.
 func (p *Page) recentReleases(r *http.Request, modules []arrival) ([]*stored.Version, error) {
 	slices.SortFunc(modules, newestFirst)
+	isOld := func(mv module.Version) bool { _, ok := p.oldReleases.Get(mv); return ok }
 
 	var list []*stored.Version
 	for _, a := range modules[:min(len(modules), maxCandidates)] {
-		if _, isOld := p.oldReleases.Get(a.Version); isOld || !p.config.Modules.Shows(r, a.Version) {
+		if a.zips == 1 && isOld(a.Version) {
+			continue // no other version can be shown
+		}
+
+		version, err := p.config.Modules.LatestOffered(r, a.Path)
+		if err != nil {
+			return nil, err
+		}
+		latest := module.Version{Path: a.Path, Version: version}
+		if version == "" || isOld(latest) {
 			continue
 		}
 
-		status, err := p.config.Modules.Status(r, a.Version)
+		status, err := p.config.Modules.Status(r, latest)
 		if err != nil {
 			return nil, err
 		}
