@@ -190,7 +190,6 @@ func TestBrowserAdminPagesAreAccessible(t *testing.T) {
 	})()`)
 	b.wantAccessible("requested")
 
-	b.may(p.URL + "/admin/affected") // without an advisory feed, the page has the status 403
 	for _, tab := range tabs {
 		b.open(tab)
 		b.wantAccessible("admin-" + path.Base(tab))

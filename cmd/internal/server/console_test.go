@@ -265,7 +265,7 @@ func TestAdminPages(t *testing.T) {
 		boss.want(200, "POST /admin/removals/change", "target="+m.String()+"|reason=<i>bad", "Remove "+m.String()+"?")
 		boss.want(200, zip, "")
 		boss.want(200, "GET /admin/ledger", "", m.String(), "fetched")
-		boss.want(403, "GET /admin/affected", "", "no advisory feed")
+		boss.want(200, "GET /admin/affected", "", "no advisory feed")
 
 		cut := z.nodes[(lead.number+1)%3]
 		z.cutOff(cut.zone)

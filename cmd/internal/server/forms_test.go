@@ -2,14 +2,21 @@ package server
 
 import (
 	"encoding/json"
+	"maps"
+	"net/http/httptest"
+	"net/url"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
+	"modmirror/cmd/e2e/harness"
 	"modmirror/cmd/internal/api"
+	"modmirror/mirror/artifact"
 	"modmirror/replicate/catalog"
+	"modmirror/replicate/tokens"
 )
 
 var (
@@ -110,16 +117,16 @@ func TestRepeatedConfirmationChangesNothing(t *testing.T) {
 	inZones(t, 1, nil, func(z *zones) {
 		z.sleep(30 * time.Second) // for the feature level
 		boss := z.visitor("boss", true, z.nodes[0]).signedIn()
-		confirm := func(route, form string) (confirmation string) {
+		confirm := func(route, form string, status int, text string) (confirmation string) {
 			confirmation = withHidden(boss.want(200, route, form), form+"|confirmed=1")
 			boss.at(z.nodes[1]).want(200, route, confirmation)
-			boss.at(z.nodes[2]).want(409, route, confirmation, "Nothing was changed now")
+			boss.at(z.nodes[2]).want(status, route, confirmation, text)
 			return confirmation
 		}
 
 		// A token's ID depends only on its name, so a repeat would revoke its successor.
 		z.visitor("ci", false, z.nodes[0])
-		revoke := confirm("POST /admin/tokens/revoke", "token=ci")
+		revoke := confirm("POST /admin/tokens/revoke", "token=ci", 200, "You have revoked the token ci")
 		successor := z.visitor("ci", false, z.nodes[0])
 		page := boss.want(409, "POST /admin/tokens/revoke", revoke, "token revoke: ci")
 		boss.wantToken(200, successor.secret)
@@ -128,10 +135,87 @@ func TestRepeatedConfirmationChangesNothing(t *testing.T) {
 		boss.wantToken(401, successor.secret)
 
 		const removal = "target=example.com/m@v1.0.0|reason=secret"
-		remove := confirm("POST /admin/removals/change", removal)
-		confirm("POST /admin/removals/change", removal+"|undo=1")
+		remove := confirm("POST /admin/removals/change", removal, 409, "Nothing was changed now")
+		confirm("POST /admin/removals/change", removal+"|undo=1", 409, "Nothing was changed now")
 		boss.want(409, "POST /admin/removals/change", remove)
 		z.wantAudits(catalog.ActionRemove, "", 1)
+		z.awaitAll()
+	})
+}
+
+// clickEverywhere sends a form to all nodes at once and then once more. Each response must have text.
+func (z *zones) clickEverywhere(v visitor, status int, route, form, text string) {
+	var clicks sync.WaitGroup
+	for _, n := range z.nodes {
+		clicks.Go(func() { v.at(n).want(status, route, form, text) })
+	}
+	clicks.Wait()
+	v.want(status, route, form, text)
+}
+
+func TestRepeatedFormShowsTheFirstResult(t *testing.T) {
+	inZones(t, 1, nil, func(z *zones) {
+		z.sleep(30 * time.Second) // for the feature level
+		ms := z.add("m", 2, 1000)
+		boss, dev := z.visitor("boss", true, z.nodes[0]).signedIn(), z.visitor("dev", false, z.nodes[0])
+		colleague := z.visitor("colleague", true, z.nodes[0])
+
+		const apply = "replaces=0|text=rules: [{deny: example.com}]"
+		z.clickEverywhere(boss, 200, "POST /admin/policy/apply", apply, "Policy 1 is in force.")
+		colleague.want(200, "POST /admin/policy/apply", apply, "Nothing has changed")
+		boss.want(403, "POST /admin/policy/apply", "replaces=0|text=rules: []", "changed meanwhile")
+
+		approved, declined := "id="+dev.ask(ms[0]), "id="+dev.ask(ms[1])
+		z.clickEverywhere(boss, 200, "POST /admin/waivers/approve", approved+"|until=14d", "is approved.")
+		z.clickEverywhere(boss, 200, "POST /admin/waivers/decline", declined+"|reason=no", "is declined.")
+		boss.want(403, "POST /admin/waivers/approve", approved+"|until=30d", "has already decided")
+		boss.want(403, "POST /admin/waivers/approve", declined+"|until=14d", "has already decided")
+		colleague.want(403, "POST /admin/waivers/approve", approved+"|until=14d", "has already decided")
+		z.wantAudits(catalog.ActionWaiverApprove, "", 1)
+		dev.want(200, "GET /refused/"+ms[1].String(), "", "Policy in force</dt><dd>2")
+
+		own, err := z.nodes[0].serving().n.replica.Catalog.TokenOf(z.t.Context(), secretOn(boss.want(200, "POST /account", "days=1")))
+		if err != nil {
+			z.t.Error(err)
+		}
+		boss.want(200, "GET /account", "", own.ID()+` <span class="pill warn">admin`)
+		dev.want(403, "POST /account", "revoke="+own.ID(), "has no token")
+		z.clickEverywhere(boss, 303, "POST /account", "revoke="+own.ID(), "/account?revoked")
+
+		const revoke = "POST /admin/tokens/revoke"
+		confirmation := func(form string) string { return withHidden(boss.want(200, revoke, form), form+"|confirmed=1") }
+		signedIn(z, z.nodes[0], tokens.Identity{Name: "o'brien@example.com"})
+		mistyped, other := confirmation("person=nobody@example.com"), confirmation("token=colleague")
+		z.clickEverywhere(boss, 200, revoke, confirmation("token=dev"), "You have revoked the token dev")
+		z.clickEverywhere(boss, 200, revoke, confirmation("person=o'brien@example.com"), "You have revoked all tokens")
+		boss.want(409, revoke, mistyped, "Nothing was changed now")
+		boss.want(409, revoke, other, "Nothing was changed now")
+		z.awaitAll()
+	})
+}
+
+func TestSearchesFindAPersonWithAnApostrophe(t *testing.T) {
+	inZones(t, 1, nil, func(z *zones) {
+		z.sleep(30 * time.Second) // for the feature level
+		const name, recorded = "o'brien@example.com", "o%27brien@example.com"
+		m := z.add("m", 1, 1000)[0]
+		boss := z.visitor("boss", true, z.nodes[0])
+		_, token := signedIn(z, z.nodes[0], tokens.Identity{Name: name})
+		person := visitor{t: z.t, node: z.nodes[1], secret: token}
+
+		boss.want(200, "POST /admin/policy/apply", "replaces=0|text=rules: [{deny: example.com}]")
+		person.want(403, "GET "+harness.ArtifactPath(m, artifact.Zip), "")
+		boss.want(200, "POST /admin/waivers/decline", "id="+person.ask(m)+"|reason=no")
+		_, spare := signedIn(z, z.nodes[0], tokens.Identity{Name: name})
+		visitor{t: z.t, node: z.nodes[0], secret: spare}.want(200, "POST /v1/me/tokens/revoke", "{}")
+		z.sleep(time.Minute)
+
+		for _, page := range []string{"requests?client=", "ledger?client=", "tokens?q=", "audit?q=", "audit?actor="} {
+			_, rows, _ := strings.Cut(boss.want(200, "GET /admin/"+page+url.QueryEscape(name), ""), "<tbody>")
+			if !strings.Contains(rows, recorded) {
+				z.t.Errorf("/admin/%s%s has no row of %s", page, name, recorded)
+			}
+		}
 		z.awaitAll()
 	})
 }
@@ -191,6 +275,10 @@ func TestDraftOutlastsItsSession(t *testing.T) {
 		browser.want(403, "POST /admin/policy/test", form, "Your session has ended", draft, `name="replaces" value="0"`)
 		pasted.signedIn().want(200, "POST /admin/policy/test", form, "Apply on all nodes")
 
+		const refused, reason = "POST /refused/example.com/m@v1.0.0", "</textarea><i>the release needs it"
+		browser.want(403, refused, "reason="+reason, "Your session has ended", reason, "next=/account")
+		browser.want(303, refused, "check=1", "/signin")
+
 		browser.want(303, "POST /admin/tokens/revoke", "token=boss|confirmed=1", "/signin")
 		visitor{t: z.t, node: z.nodes[1]}.want(401, "POST /admin/policy/apply", form)
 
@@ -218,6 +306,40 @@ func TestSignInEndsTheSessionThatItReplaces(t *testing.T) {
 		elsewhere.want(200, "GET /account", "")
 		dev.wantToken(200, token)
 		z.wantAudits(catalog.ActionTokenAdd, "personal", 0) // it has no admin role
+		z.awaitAll()
+	})
+}
+
+func TestSignOutEndsTheSessionsOfTwoTabs(t *testing.T) {
+	inZones(t, 1, nil, func(z *zones) {
+		z.sleep(30 * time.Second) // for the feature level
+		dev := z.visitor("dev", false, z.nodes[0])
+		elsewhere := dev.signedIn()
+
+		// Neither tab has a cookie yet, and the browser keeps the last one of each name.
+		jar := map[string]string{}
+		var tabs []visitor
+		for _, n := range z.nodes[:2] {
+			r := httptest.NewRequest("POST", "https://mirror.example.com/signin", strings.NewReader("token="+dev.secret))
+			r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
+			w := httptest.NewRecorder()
+			n.serving().n.port.ServeHTTP(w, r)
+
+			var cookies []string
+			for _, c := range w.Result().Cookies() {
+				jar[c.Name] = c.Name + "=" + c.Value
+				cookies = append(cookies, jar[c.Name])
+			}
+			tabs = append(tabs, elsewhere.with("Cookie", strings.Join(cookies, "; ")))
+			tabs[len(tabs)-1].want(200, "GET /account", "")
+		}
+
+		elsewhere.with("Cookie", strings.Join(slices.Collect(maps.Values(jar)), "; ")).want(303, "POST /signout", "")
+		z.sleep(time.Second)
+		for _, tab := range tabs {
+			tab.want(401, "GET /account", "")
+		}
+		elsewhere.want(200, "GET /account", "")
 		z.awaitAll()
 	})
 }

@@ -34,6 +34,7 @@ type company struct {
 
 	transport http.RoundTripper      // reaches the balancer
 	cookie    atomic.Pointer[string] // the session cookie that a node has set last, as NAME=VALUE
+	held      atomic.Pointer[heldForm]
 }
 
 const settings = `
@@ -74,6 +75,7 @@ func newCompany(t *testing.T) *company {
 		r.SetURL(&url.URL{Scheme: "http", Host: c.Nodes[turn.Add(1)%3].Listen})
 		r.SetXForwarded()
 	}, ModifyResponse: c.noteCookie})
+	balancer.Config.Handler = c.withHeldForms(balancer.Config.Handler)
 	balancer.TLS = &tls.Config{Certificates: []tls.Certificate{certificate}}
 	balancer.StartTLS()
 	t.Cleanup(balancer.Close)

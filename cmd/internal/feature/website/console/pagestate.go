@@ -12,6 +12,7 @@ import (
 	"modmirror/cmd/internal/api"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/web/layout"
+	"modmirror/replicate/catalog"
 )
 
 // pageState holds the state of one page request. It is also the data passed to the page's template.
@@ -155,7 +156,7 @@ func firstRows[T any](v *pageState, rows []T, command string) []T {
 
 // matches reports whether the texts contain the search term in the form field "q", ignoring case.
 func (v *pageState) matches(texts ...string) bool {
-	return strings.Contains(strings.ToLower(strings.Join(texts, " ")), strings.ToLower(v.field("q")))
+	return catalog.Mentions(strings.Join(texts, " "), v.field("q"))
 }
 
 // actor returns the user's name as it appears in the audit log, or "" if the user is not signed in.

@@ -1,7 +1,11 @@
 package console
 
 import (
+	"errors"
+
 	"modmirror/cmd/internal/api"
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/web/layout"
 )
 
 func showLedger(v *pageState) error {
@@ -16,6 +20,10 @@ func showAffected(v *pageState) error {
 	a, err := call(v, api.ListAffected, api.ListAffected.QueryFrom(v.field))
 	if err == nil {
 		showRows(v, a, "affected")
+	}
+	if errors.Is(err, artifact.ErrPolicy) { // the user is an admin, so this says what the mirror lacks
+		v.addNotice(layout.Warn, "%s", layout.ErrorOf(err).Text)
+		return nil
 	}
 	return err
 }
