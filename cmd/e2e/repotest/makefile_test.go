@@ -25,11 +25,20 @@ func makeCommand(t *testing.T, args ...string) *exec.Cmd {
 	cmd.Dir = harness.Path()
 
 	// A make that runs this test passes its own flags and variables on in the environment.
-	cmd.Env = slices.DeleteFunc(os.Environ(), func(v string) bool {
-		name, _, _ := strings.Cut(v, "=")
-		return strings.HasPrefix(name, "MAKE") || name == "INSTALL_TOOLS"
-	})
+	cmd.Env = slices.DeleteFunc(os.Environ(), func(v string) bool { return !neededByGo.MatchString(v) })
 	return cmd
+}
+
+var neededByGo = regexp.MustCompile(`^(PATH|HOME|TMPDIR|XDG_\w+|GO\w+)=`)
+
+func TestVariablesOfOuterMakeChangeNoRecipe(t *testing.T) {
+	want := dryRun(t, "test", "sim")
+	t.Setenv("TEST_FLAGS", "-skip=TestSlow")
+	t.Setenv("SEED", "7")
+
+	if got := dryRun(t, "test", "sim"); got != want {
+		t.Errorf("got\n%swant\n%s", got, want)
+	}
 }
 
 // dryRun returns the commands that make would run for some targets and variables.
