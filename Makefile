@@ -116,6 +116,12 @@ deep: linux ## all checks of CI, in 25 to 55 minutes on two cores (Linux, as roo
 	@.ci/prerequisites $(subst +, ,$(STAGES))
 	+@.ci/stages $(patsubst test,unprivileged,$(STAGES))
 
+ROUNDS = 3
+LOAD = $(shell getconf _NPROCESSORS_ONLN)
+
+hunt: ## find unstable tests: repeat the stages in HUNT for ROUNDS rounds, shuffled, beside LOAD busy processes
+	@.ci/hunt '$(ROUNDS)' '$(LOAD)' $(HUNT)
+
 list-stages:
 	@echo $(STAGES)
 

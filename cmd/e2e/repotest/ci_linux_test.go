@@ -81,3 +81,36 @@ func TestCIRunsTheSelectedStagesOrNone(t *testing.T) {
 		})
 	}
 }
+
+func TestHuntListsEachFailedTestWithItsSeed(t *testing.T) {
+	const fakeMake = `#!/bin/sh
+case "$1 $GOFLAGS" in
+"long "*-shuffle=on)
+	printf -- '-test.shuffle 11\n--- FAIL: TestA (1s)\n    --- FAIL: TestA/b (1s)\nFAIL\nFAIL\tm/one\t1s\n'
+	printf -- 'ok  \tm/two\t1s\n-test.shuffle 22\npanic: test timed out\nFAIL\tm/three\t9s\n'
+	exit 2 ;;
+"browser "*) exit 2 ;;
+esac`
+	bin := t.TempDir()
+	if err := os.WriteFile(filepath.Join(bin, "make"), []byte(fakeMake), 0o700); err != nil {
+		t.Fatal(err)
+	}
+
+	cmd := exec.CommandContext(t.Context(), harness.Path(".ci", "hunt"), "2", "1", "test", "long", "browser")
+	cmd.Env = append(os.Environ(), "PATH="+bin+":"+os.Getenv("PATH"), "LOGS="+t.TempDir())
+	out, err := cmd.CombinedOutput()
+
+	if err == nil || strings.Contains(string(out), "test-1.log") {
+		t.Errorf("got %v, want a failure that does not name the stage test:\n%s", err, out)
+	}
+	for _, want := range []string{
+		"long-1.log: m/one TestA -shuffle=11\n",
+		"long-2.log: m/one TestA/b -shuffle=11\n",
+		"long-2.log: m/three (a crash, a timeout or a failed build) -shuffle=22\n",
+		"browser-1.log: (no test)\n",
+	} {
+		if !strings.Contains(string(out), want) {
+			t.Errorf("want %q in:\n%s", want, out)
+		}
+	}
+}
