@@ -69,15 +69,15 @@ func (f *tokenFinder) lost(r RestoreReport) (lost []LostToken) {
 		if isTaken[t.ID()] && !r.keepsRevoked(t) { // the backup has an earlier secret
 			commands = append(commands, "modmirror token revoke "+t.Name)
 		}
-		lost = append(lost, LostToken{Name: t.Name, Edge: t.Edge, Rights: t.Rights(), commands: append(commands, addCommand(t))})
+		lost = append(lost, LostToken{Name: t.Name, Edge: t.Edge, Rights: t.Rights(), commands: append(commands, TokenAddCommand(t))})
 	}
 
 	slices.SortStableFunc(lost, func(a, b LostToken) int { return cmp.Compare(a.Name, b.Name) })
 	return slices.CompactFunc(lost, func(a, b LostToken) bool { return a.Name == b.Name })
 }
 
-// addCommand returns the command that creates a token with the name, permissions and expiry of t.
-func addCommand(t catalog.Token) string {
+// TokenAddCommand returns the command that creates a token with the name, permissions and expiry of t.
+func TokenAddCommand(t catalog.Token) string {
 	words := []string{"modmirror", "token", "add", t.Name}
 	if t.Edge {
 		words = append(words, "--edge")

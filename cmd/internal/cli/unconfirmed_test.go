@@ -76,3 +76,8 @@ func TestLogoutFailsWhileANodeLags(t *testing.T) {
 	wantOutput(t, []string{"logout"}, 1, "You are logged out", "is committed, but not all nodes")
 	wantOutput(t, []string{"logout"}, 0, "You are not logged in")
 }
+
+func TestRevocationOfACITokenPrintsItsReplacement(t *testing.T) {
+	revoked := mirrorThatSends(t, api.Token{Name: "ci", Kind: "ci", Read: []string{"corp.example"}})
+	wantOutput(t, commandAt(t, revoked, "token revoke ci"), 0, "modmirror token add ci --read corp.example --expires never$")
+}

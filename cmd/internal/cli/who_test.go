@@ -16,6 +16,8 @@ func TestWhoPrintsAddressesExceptInCSV(t *testing.T) {
 		t.Errorf("the CSV has a second table:\n%s", out)
 	}
 
+	wantOutput(t, commandAt(t, url, "who --client 192.0.2.7"), 0, "recorded under its name", "^token ci ")
+
 	answer.Warnings = []string{"node n2: no response"}
 	wantOutput(t, commandAt(t, mirrorThatSends(t, answer), "who --client ci"), 1, "192.0.2.7", "node n2")
 }
