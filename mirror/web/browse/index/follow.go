@@ -90,6 +90,7 @@ func (x *Index) followRemovals(ctx context.Context, s *state) error {
 			}
 			if wasRemoved := v.gone.Swap(removed[mv]); wasRemoved != removed[mv] {
 				v.entry.updateLast()
+				v.entry.changes.Add(1)
 			}
 		}
 	}
@@ -128,6 +129,7 @@ func (x *Index) add(ctx context.Context, s *state, man artifact.Manifest) {
 
 	hasZip := !man.Zip.IsZero()
 	hadZip := v.hasZip.Swap(hasZip)
+	v.entry.changes.Add(1)
 	// Queue the module for reindexing if this version has or had a zip, or if it is new and may
 	// supersede the version whose packages are indexed.
 	mayOutdateNames := isNew && v.entry.packages.Load() != noPackages

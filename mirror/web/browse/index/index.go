@@ -156,6 +156,11 @@ type entry struct {
 	// zips counts the versions of a public module whose zip was stored, as a measure of popularity.
 	zips atomic.Int32
 
+	// changes counts the changes of the module's manifests and removals. settledAt is its value when
+	// the indexed version was selected. Only the indexing job uses settledAt.
+	changes   atomic.Int32
+	settledAt int32
+
 	tagsEpoch uint64 // the value of [Catalog.TagsEpoch] when the module was last queued
 	// recheck is true if the module must be reindexed periodically. The newest version that clients
 	// can download may change without a change in the catalog, for example when it becomes old

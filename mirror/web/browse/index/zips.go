@@ -260,7 +260,16 @@ func (s *state) recordOutcome(e *entry, changes int, err error) {
 // sets isNewest to false if it had to skip a newer version.
 func (x *Index) newestPackages(ctx context.Context, p *throttle, s *state, part *partition, e *entry) (
 	_ *packageList, isNewest bool, _ error) {
-	old := e.packages.Load()
+	// Each change of the rules queues all modules. It can only displace the highest version of a public
+	// one by refusing it, which is ten times cheaper to check.
+	old, changes := e.packages.Load(), e.changes.Load()
+	if old != noPackages && !part.private && !e.recheck && e.settledAt == changes {
+		if man, err := x.catalog.Served(ctx, old.version.module()); err == nil && shortDigest(man.Zip) == old.zip {
+			return old, true, nil
+		}
+	}
+	e.settledAt = changes
+
 	var skipped []*version
 	isCandidate := func(v *version) bool { return v.hasZip.Load() && !slices.Contains(skipped, v) }
 
