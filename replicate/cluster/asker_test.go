@@ -164,7 +164,7 @@ func TestUpstreamAnswersOneNodeStrangely(t *testing.T) {
 		if _, said, err := g.tell(Ranking{Ahead: []peer.Member{one, refused, next}}); !said || !errors.Is(err, artifact.ErrVerification) {
 			t.Errorf("%d, then a failed check: %v, %v", test.status, said, err)
 		}
-		if _, said, err := g.tell(Ranking{Ahead: []peer.Member{one}, Eligible: true}); said || err == nil || !strings.Contains(err.Error(), one.Name) {
+		if _, said, err := g.tell(Ranking{Ahead: []peer.Member{one}, Eligible: true}); said || err == nil || !strings.Contains(artifact.FullText(err), one.Name) {
 			t.Errorf("%d, and nobody else: %v, %v", test.status, said, err)
 		}
 		_, said, err := g.tell(Ranking{Ahead: []peer.Member{one, two, next}})

@@ -127,10 +127,11 @@ func (n *node) link() *Link {
 	}}
 }
 
-// unchangingCatalog has the only method of guard.Catalog that the rules of these tests need.
+// unchangingCatalog has the only methods of guard.Catalog that the rules of these tests need.
 type unchangingCatalog struct{ guard.Catalog }
 
 func (unchangingCatalog) ModuleEpoch(string) uint64 { return 0 }
+func (unchangingCatalog) IsUnlisted(string) bool    { return false }
 
 type storedBlocks struct{ replica replicate.Blocks }
 
