@@ -85,18 +85,20 @@ func TestGoModWithoutLFSObjectReachesEverySite(t *testing.T) {
 	}
 }
 
-// A missing LFS server must not look like a failure to sign, which hides the version from @latest.
-func TestUnrecordedLFSVersionStaysListedWithPrivateSumDB(t *testing.T) {
+// "go install" of an exact version reads the go.mod of the newest listed one, and looks up its record.
+func TestUnrecordedLFSVersionFailsNoPinnedInstallWithPrivateSumDB(t *testing.T) {
 	t.Parallel()
 	g, host := newAirGap(t), gittest.New(t)
 	host.Create("team/lib.git",
 		gittest.Commit{Files: map[string]string{".gitattributes": "*.bin filter=lfs\n"}, Tags: []string{"v1.0.0"}},
 		gittest.Commit{Files: map[string]string{"a.bin": gittest.Pointer("lost")}, Tags: []string{"v1.1.0"}})
-	p := g.Start(gitLibConfig(g.Company, host), g.KeyFlag())
+	p := g.Start(gitLibConfig(g.Company, host), g.KeyFlag(), "--retry-for=0s")
 	g.WaitTreeSize(p)
 
 	g.WantStatus(p, "/"+gitLib+"/@v/v1.0.0.zip", http.StatusOK)
-	g.WantResponse(p, "/"+gitLib+"/@v/list", http.StatusOK, "v1.1.0")
+	if list := getWithHeader(t, p.URL+"/"+gitLib+"/@v/list", "User-Agent", "GoCommand/1", http.StatusOK); list != "v1.0.0\n" {
+		t.Errorf("got the list %q, want only the version that has a record", list)
+	}
 	g.WantResponse(p, "/"+gitLib+"/@v/v1.1.0.mod", http.StatusBadGateway, "`lfs: pointers`")
 }
 
@@ -114,7 +116,7 @@ func TestPrivateCheckAdvisesNoPointersForStoredVersion(t *testing.T) {
 	g.WantContains(g.wantExit(1, check...), "needs `lfs: pointers`")
 
 	g.WantStatus(p, "/"+gitLib+"/@v/v1.0.0.zip", http.StatusOK)
-	if out := g.wantExit(0, check...); !strings.Contains(out, "It is stored") || strings.Contains(out, "lfs: pointers") {
+	if out := g.wantExit(0, check...); !strings.Contains(out, "It is recorded") || strings.Contains(out, "lfs: pointers") {
 		t.Errorf("want no advice for a stored version:\n%s", out)
 	}
 }

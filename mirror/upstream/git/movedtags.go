@@ -109,7 +109,7 @@ func (r *repo) recheckMoves(current *refs) {
 }
 
 func (r *repo) alarmIfMoved(ref, old, commit string) {
-	if old == commit {
+	if old == commit || r.awaitsZip(ref) {
 		return
 	}
 
@@ -119,6 +119,15 @@ func (r *repo) alarmIfMoved(ref, old, commit string) {
 	if config.Moved != nil {
 		config.Moved(r.name, tag, old, commit)
 	}
+}
+
+// awaitsZip reports whether the mirror has read a tag from git, and has never had its zip. No build has
+// that code, and a client that requests it gets [ErrMovedBeforeZip].
+func (r *repo) awaitsZip(ref string) bool {
+	return r.storedCommit(ref) != "" && slices.ContainsFunc(r.versionsOfTag(ref), func(mv module.Version) bool {
+		record, _ := r.clones.config.Record(r.clones.running, mv) // zero after an error
+		return record.awaitsZip()
+	})
 }
 
 // versionsOfTag returns the module versions that a tag can stand for.

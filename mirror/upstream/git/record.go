@@ -26,8 +26,8 @@ func (r Record) awaitsZip() bool {
 	return r.ZipSum != "" && r.ZipSum != artifact.NoZipSum && !r.HadZip
 }
 
-// errMovedBeforeZip is no failed verification. An author may well move a tag that no build could use.
-var errMovedBeforeZip = answeredError{artifact.WithText(artifact.ErrBadVersion,
+// ErrMovedBeforeZip is no failed verification. An author may well move a tag that no build could use.
+var ErrMovedBeforeZip = answeredError{artifact.WithText(artifact.ErrBadVersion,
 	"it was recorded before its zip could be made, as for a missing Git LFS file, and its tag now has other files; "+
 		"a version never changes, so its author must release a new version")}
 
