@@ -46,6 +46,19 @@ func TestStateOfAnEdge(t *testing.T) {
 	}
 }
 
+func TestEdgeThatHasStoppedHidesNoSilentOneWithItsToken(t *testing.T) {
+	t.Parallel()
+	var silent, stopped lastPoll
+	silent.Age, stopped.Age, stopped.Stopped = 10*time.Minute, time.Minute, true
+
+	if e := summarize(catalog.Token{}, []lastPoll{silent, stopped}, time.Hour); !hasSilentInstance(e) {
+		t.Errorf("a revocation does not name %+v", e)
+	}
+	if e := summarize(catalog.Token{}, []lastPoll{stopped}, time.Hour); hasSilentInstance(e) {
+		t.Errorf("a revocation names %+v", e)
+	}
+}
+
 func TestEdgeWithAnOlderProtocolIsOutdated(t *testing.T) {
 	t.Parallel()
 	for protocol, want := range map[int]int{0: 1, rules.Protocol - 1: 1, rules.Protocol: 0, rules.Protocol + 1: 0} {
