@@ -117,7 +117,7 @@ func TestMalwareBlockWithFallback(t *testing.T) {
 	s.MustRun("backup", backup, "--data-dir", s.Data)
 	s.MustStop(p)
 	s.MustRun("restore", backup, "--check", "--sumdb", s.DB.Key())
-	s.WantContains(s.MustRun(restoreArgs(s.Cluster.Site, backup+"-before", s.Data, "--replace")...), "version blocked as malware: example.com/lib@v1.0.0")
+	s.WantContains(s.MustRun(restoreArgs(s.Cluster.Site, backup+"-before", s.Data, "--replace")...), "version blocked: example.com/lib@v1.0.0")
 	s.MustRun(restoreArgs(s.Cluster.Site, backup, s.Data, "--replace")...)
 	p = s.Start("--offline")
 	s.WantResponse(p, policyLib+"v1.0.0.zip", http.StatusForbidden, malwareWords)

@@ -32,8 +32,9 @@ func (r *restore) listRemovals(ctx context.Context, c *checkedCatalog, later *re
 	restoredBlocks, _ := c.Blocks().All(ctx)
 	blocks, _ := later.Blocks().All(ctx)
 	for _, b := range blocks {
-		if b.Stored && !slices.ContainsFunc(restoredBlocks, func(k artifact.Block) bool { return k.Module == b.Module }) {
-			r.report.Unblocked = append(r.report.Unblocked, b.Module.String())
+		isRestored := slices.ContainsFunc(restoredBlocks, func(k artifact.Block) bool { return k.Module == b.Module })
+		if block := artifact.BlockOfRow(b); block.Stored && !isRestored {
+			r.report.Unblocked = append(r.report.Unblocked, block.Module.String())
 		}
 	}
 }
@@ -47,6 +48,6 @@ func (r RestoreReport) printRemovals(w io.Writer) {
 		fmt.Fprintf(w, "! served again, and was removed after the backup: repeat modmirror remove %s\n", version)
 	}
 	for _, version := range r.Unblocked {
-		fmt.Fprintf(w, "! blocked as malware after the backup: run modmirror blocks --recheck %s\n", version)
+		fmt.Fprintf(w, "! blocked after the backup: run modmirror blocks --recheck %s\n", version)
 	}
 }

@@ -38,7 +38,7 @@ type RestoreReport struct {
 	Tokens []RestoredToken `json:"tokens,omitempty"`
 	// Allowed lists the versions that were removed after the backup and will now be served again.
 	Allowed   []string `json:"allowed,omitempty"`
-	Unblocked []string `json:"unblocked,omitempty"` // versions that were blocked as malware after the backup
+	Unblocked []string `json:"unblocked,omitempty"` // versions that were blocked after the backup
 	// Policy is the version of a newer policy that the restore undoes, or 0 if there is none.
 	Policy int64 `json:"policy,omitzero"`
 	// Lost lists the private versions that only later data has, as far as that could be read.

@@ -105,7 +105,7 @@ func (c *Changes) addVersionRules(ours, theirs State) {
 	for _, b := range theirs.Blocks {
 		if !isBlocked[b.Module] {
 			c.Rules.Blocks = append(c.Rules.Blocks, b)
-			c.Blocked = append(c.Blocked, b.Module.String())
+			c.Blocked = append(c.Blocked, artifact.BlockOfRow(b).Module.String())
 		}
 	}
 
