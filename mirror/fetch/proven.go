@@ -66,6 +66,11 @@ func (im *Importer) checkAllowed(ctx context.Context, mv module.Version) error {
 	return err
 }
 
+// ImportDeletedTags calls [resolve.Resolver.ImportDeletedTags].
+func (im *Importer) ImportDeletedTags(ctx context.Context, path string, versions []string) error {
+	return im.fetcher.config.Resolver.ImportDeletedTags(ctx, path, versions)
+}
+
 // ImportListing stores the version list and @latest response that another mirror had for a module
 // at the given time. See [resolve.Resolver.ImportListing].
 func (im *Importer) ImportListing(ctx context.Context, path string, list, latest []byte, at time.Time) error {

@@ -1,8 +1,10 @@
 package resolve
 
 import (
+	"cmp"
 	"context"
 	"slices"
+	"time"
 
 	"modmirror/mirror/artifact"
 )
@@ -31,6 +33,22 @@ func (r *Resolver) WithNotes(ctx context.Context, path string, list *Answer) *An
 
 	notes := artifact.ListNotes{Untagged: r.withdrawals.committed(ctx, path), IsPackage: r.packageError(ctx, path) != nil}
 	return NewAnswer(slices.Concat(list.Body, []byte(notes.String()))).As(list.Staleness)
+}
+
+// ImportDeletedTags withdraws versions at an offline mirror, until their module's next list has them.
+func (r *Resolver) ImportDeletedTags(ctx context.Context, path string, versions []string) error {
+	if len(versions) == 0 || !r.IsOffline() || !r.config.mayBeFromGit(path) {
+		return nil
+	}
+
+	// A version in the last list never counts as withdrawn.
+	l, err := r.Index.Listing(ctx, path)
+	if err != nil && !artifact.IsAbsent(err) {
+		return err
+	}
+	kept := slices.DeleteFunc(slices.Clone(l.Versions), func(v string) bool { return slices.Contains(versions, v) })
+	list := append(artifact.FormatList(kept), artifact.ListNotes{Untagged: versions}.String()...)
+	return r.ImportListing(ctx, path, list, nil, cmp.Or(l.Listed, time.Unix(1, 0)))
 }
 
 // adoptNotes stores the notes in another mirror's list. A listed version is no longer withdrawn.

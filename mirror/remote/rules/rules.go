@@ -61,6 +61,8 @@ type Rules struct {
 	// Findings holds the facts on which the centre bases its decisions, keyed by module path. It is
 	// set only in bundles; an edge requests the findings that it needs separately.
 	Findings map[string]*guard.Findings `json:"findings,omitempty"`
+	// TagsInLists is true if the bundle's lists carry the deleted tags, and Findings may lack some.
+	TagsInLists bool `json:"tagsInLists,omitzero"`
 }
 
 // CheckProtocol returns an error if this release cannot enforce all of r.

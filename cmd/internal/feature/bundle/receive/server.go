@@ -124,7 +124,12 @@ func (s *Server) Rules(r api.Request, offer bundle.RuleOffer) (bundle.RuleAnswer
 		return bundle.RuleAnswer{}, artifact.BadRequest("key: %v", err)
 	}
 
-	c, err := s.confirmed(r.Context(), func() error { return s.Site.Adopt(r.Context(), offer.Signed, offer.Body, key) })
+	c, err := s.confirmed(r.Context(), func() error {
+		if err := s.keepDeletedTags(r.Context(), offer.Body); err != nil {
+			return err
+		}
+		return s.Site.Adopt(r.Context(), offer.Signed, offer.Body, key)
+	})
 	if errors.Is(err, sites.ErrOlder) {
 		return bundle.RuleAnswer{Older: true}, nil
 	}
