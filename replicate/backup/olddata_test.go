@@ -89,7 +89,7 @@ func TestRestoreRepeatsRestrictionsOfOldData(t *testing.T) {
 	t.Run("also in a second restore", func(t *testing.T) {
 		m := newRestrictedMirror(t)
 		m.says(m.replace, "token revoked: leaked", "version removed: example.com/m1@v1.0.0", "policy 1",
-			"malware: example.com/m2@v1.0.0", "-valid again", "-!")
+			"version blocked: example.com/m2@v1.0.0", "-valid again", "-!")
 		m.wantRestrictions(true)
 
 		m.says(m.replace, "token revoked: leaked")
