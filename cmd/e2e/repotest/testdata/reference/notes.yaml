@@ -46,7 +46,7 @@ settings:
   edge: See [edges](remote-sites.md#run-an-edge).
   edge-token-file: "`modmirror edge` calls it `--token-file`."
   offline-tokens: >-
-    See [outages](reference-limits.md#when-the-primary-is-unreachable). The edge needs the OIDC issuer only if a token is signed with a
+    A revoked token can work for as long, and unknown tokens get 503. The edge needs the OIDC issuer only if a token is signed with a
     new key, or if its cached keys are a week old.
   low-disk: A percentage also applies to free inodes.
   exit-on-disk-fault: A leader first transfers the leadership.
