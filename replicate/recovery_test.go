@@ -132,10 +132,13 @@ func TestRecover(t *testing.T) {
 				t.Errorf("%s: %+v, %v", m.Module, got, err)
 			}
 		}
-		if at, ok := n.Catalog.RecoveredFrom(old); !ok || time.Since(at) > time.Minute {
-			t.Errorf("Was = %v, %v", at, ok)
+		if ok, err := n.Catalog.DescendsFrom(t.Context(), old); !ok {
+			t.Errorf("DescendsFrom(the old cluster) = false, %v, want true", err)
 		}
-		if _, ok := n.Catalog.RecoveredFrom(now); ok {
+		if state, err := n.Own.State(t.Context()); time.Since(state.Refounded) > time.Minute {
+			t.Errorf("the time of the recovery is %v, %v, want now", state.Refounded, err)
+		}
+		if ok, _ := n.Catalog.DescendsFrom(t.Context(), now); ok {
 			t.Error("it was recovered from itself")
 		}
 		for _, p := range r.Others() {
@@ -161,7 +164,7 @@ func TestRecover(t *testing.T) {
 		if got, err := c.nodes[3].Catalog.Manifest(t.Context(), fresh.Module); err != nil || got.ModSum != fresh.ModSum || c.nodes[3].Cluster() != now {
 			t.Errorf("at a new node of %s: %+v, %v", c.nodes[3].Cluster(), got, err)
 		}
-		if _, ok := c.nodes[4].Catalog.RecoveredFrom(old); !ok {
+		if ok, _ := c.nodes[4].Catalog.DescendsFrom(t.Context(), old); !ok {
 			t.Error("a new node does not know from which cluster its own was recovered")
 		}
 

@@ -58,26 +58,6 @@ func parseFormerCluster(k, v []byte) (formerCluster, error) {
 	return former, nil
 }
 
-// RecoveredFrom reports whether and when this node's cluster was recovered from the cluster with
-// the given id.
-func (c *Reader) RecoveredFrom(cluster string) (at time.Time, ok bool) {
-	_ = c.View(func(tx Tx) error {
-		k := []byte(formerClusterPrefix + cluster)
-		v := tx.get(bucketConfig, k)
-		if v == nil || cluster == "" {
-			return nil
-		}
-
-		former, err := parseFormerCluster(k, v)
-		if err != nil {
-			return damaged(err, "catalog row cfg %q", k)
-		}
-		at, ok = former.at, true
-		return nil
-	})
-	return at, ok
-}
-
 // JustRecovered reports whether the cluster was recovered and has not applied any Raft entries
 // since.
 func (tx Tx) JustRecovered() (bool, error) {

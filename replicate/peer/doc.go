@@ -42,8 +42,7 @@
 //	Modmirror-To: NODE2
 //	Modmirror-Refused: removed
 //
-// A restored or recovered cluster adds Modmirror-Successor, a [Successor] as JSON, when it refuses
-// a node of its old cluster. Nodes of different clusters may only read each other's [HistoryPath].
+// Nodes of different clusters may only read each other's [HistoryPath].
 //
 // A [Refusal] has a class, and a text that says what is wrong and what to do. Both ends get it, and
 // the refusing node logs it. If the TLS handshake itself fails, the dialer derives the text from

@@ -3,7 +3,6 @@ package peer
 import (
 	"context"
 	"crypto/tls"
-	"encoding/json"
 	"errors"
 	"io"
 	"net"
@@ -201,10 +200,6 @@ func (l *Link) writeRefusal(w http.ResponseWriter, req *http.Request, r *Refusal
 
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 	w.Header().Set(refusedHeader, string(r.Class))
-	if r.Successor != nil {
-		text, _ := json.Marshal(r.Successor) // the caller ignores an empty header
-		w.Header().Set(successorHeader, string(text))
-	}
 	w.WriteHeader(code)
 	io.WriteString(w, r.Text)
 }

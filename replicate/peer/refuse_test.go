@@ -63,9 +63,6 @@ func everyWay(t *testing.T, a *testNode, to string, b *testNode, class Class, wo
 
 func TestRefusals(t *testing.T) {
 	b := start(t, "bbbbbbbbbbbb", func(c *Config, h *Hello) {
-		c.Succeeds = func(cluster string) (Successor, bool) {
-			return Successor{Cluster: "c1", Founded: time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC)}, cluster == "before"
-		}
 		c.Check = func(h Hello) error {
 			switch h.Node {
 			case "removed":

@@ -1,7 +1,5 @@
 package peer
 
-import "time"
-
 // A stranger is a node of another cluster that has the same cluster token. It is refused on every
 // route but [HistoryPath].
 
@@ -22,28 +20,4 @@ func (l *Link) noteStranger(h, self Hello) bool {
 		(*f)(h)
 	}
 	return true
-}
-
-// successorHeader carries [Refusal.Successor] as JSON. Only release 0.4 reads it.
-const successorHeader = "Modmirror-Successor"
-
-// Successor describes a cluster that was restored or recovered from another one. It takes a node
-// of release 0.4 out of service, if that node belongs to the old cluster and has no quorum.
-type Successor struct {
-	Cluster string    `json:"cluster"`
-	Founded time.Time `json:"founded"`
-}
-
-// refuseStranger returns the refusal for a node of another cluster. Only the operator knows which
-// cluster should live, so the text has no advice that discards data.
-func (l *Link) refuseStranger(h, self Hello) *Refusal {
-	r := refuseForeign(h, self)
-	if l.config.Succeeds == nil {
-		return r
-	}
-
-	if s, ok := l.config.Succeeds(h.Cluster); ok {
-		r.Successor = &s
-	}
-	return r
 }

@@ -2,7 +2,6 @@ package membership
 
 import (
 	"cmp"
-	"context"
 	"errors"
 
 	"modmirror/replicate/catalog"
@@ -105,22 +104,4 @@ func (m *Membership) checkPeer(h peer.Hello) error {
 		return peer.RefuseName(h, m.config.Members.Find(func(o catalog.Peer) bool { return o.Name == h.Name }))
 	}
 	return err
-}
-
-// succeeds implements [peer.Config.Succeeds]. A declared test restore succeeds no cluster.
-func (m *Membership) succeeds(cluster string) (s peer.Successor, ok bool) {
-	r := m.config.Replica.Load()
-	if r == nil || m.config.Settings.Bucket.ReadOnly {
-		return s, false
-	}
-
-	ctx := context.Background()
-	recoveredAt, recovered := r.Catalog.RecoveredFrom(cluster)
-	restored, _ := r.Catalog.DescendsFrom(ctx, cluster) // the catalog reports its own damage
-	state, err := r.Own.State(ctx)
-	if err != nil || !recovered && !restored {
-		return s, false
-	}
-
-	return peer.Successor{Cluster: r.Cluster(), Founded: cmp.Or(state.Refounded, recoveredAt)}, true
 }
