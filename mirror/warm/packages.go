@@ -18,6 +18,7 @@ import (
 	"modmirror/mirror"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/artifact/gomod"
+	"modmirror/mirror/base/bounded"
 	"modmirror/mirror/base/task"
 	"modmirror/mirror/warm/modlist"
 )
@@ -146,7 +147,7 @@ func readRequired(z *zip.Reader, name string) (map[string]bool, error) {
 	if i < 0 {
 		return nil, nil
 	}
-	data, err := readStart(z.File[i], gomod.MaxRead)
+	data, err := bounded.ReadStart(z.File[i].Open, gomod.MaxRead)
 	if err != nil {
 		return nil, err
 	}
@@ -170,22 +171,13 @@ func isRequired(imported, own string, required map[string]bool) bool {
 	return false
 }
 
-func readStart(f *zip.File, limit int64) ([]byte, error) {
-	r, err := f.Open()
-	if err != nil {
-		return nil, err
-	}
-	defer r.Close()
-	return io.ReadAll(io.LimitReader(r, limit))
-}
-
 // ignoreConstraint matches a build constraint with the tag "ignore", which no build sets.
 var ignoreConstraint = regexp.MustCompile(`(?m)^//(go:build| ?\+build).*[ (,&]ignore\b`)
 
 // readGoHeader returns a file's package name, and its imports outside the standard library. The
 // name is "" if builds ignore the file.
 func readGoHeader(f *zip.File) (name string, imports []string, err error) {
-	head, err := readStart(f, maxGoHeader)
+	head, err := bounded.ReadStart(f.Open, maxGoHeader)
 	if err != nil {
 		return "", nil, err
 	}

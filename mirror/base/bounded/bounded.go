@@ -20,6 +20,16 @@ func ReadAll(r io.Reader, limit int64) ([]byte, error) {
 	return data, nil
 }
 
+// ReadStart opens a file, such as one in a zip, and returns up to limit bytes from its start.
+func ReadStart(open func() (io.ReadCloser, error), limit int64) ([]byte, error) {
+	r, err := open()
+	if err != nil {
+		return nil, err
+	}
+	defer r.Close()
+	return io.ReadAll(io.LimitReader(r, limit))
+}
+
 // IsTooLarge reports whether err indicates that the input of [ReadAll] exceeded the limit.
 func IsTooLarge(err error) bool {
 	_, ok := errors.AsType[tooLargeError](err)

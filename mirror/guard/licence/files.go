@@ -14,6 +14,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/bounded"
 	"modmirror/mirror/base/printable"
 )
 
@@ -170,7 +171,7 @@ func readAll(files []File, parse func([]byte) content) (all []licenceFile, _ err
 			return append(all, licenceFile{name: f.Name}), nil
 		}
 
-		data, err := f.head(maxFileSize + 1)
+		data, err := bounded.ReadStart(f.Open, maxFileSize+1)
 		if err != nil {
 			return nil, fmt.Errorf("read %q: %w", f.Name, err)
 		}
@@ -194,16 +195,7 @@ func (f File) isNote() bool {
 		return false
 	}
 
-	data, _ := f.head(maxNote + 1) // readAll reports the error
+	data, _ := bounded.ReadStart(f.Open, maxNote+1) // readAll reports the error
 	rest := copyrightLine().ReplaceAll(tagLine().ReplaceAll(data, nil), nil)
 	return len(data) <= maxNote && tagLine().Match(data) && !hasTerms(wordsOf(string(rest)))
-}
-
-func (f File) head(limit int64) ([]byte, error) {
-	r, err := f.Open()
-	if err != nil {
-		return nil, err
-	}
-	defer r.Close()
-	return io.ReadAll(io.LimitReader(r, limit))
 }

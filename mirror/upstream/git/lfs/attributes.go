@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"modmirror/mirror/base/bounded"
 )
 
 // This file reads the attribute "filter" from the .gitattributes files of a zip
@@ -37,7 +39,7 @@ func FindUnresolved(ctx context.Context, z *zip.Reader, prefix string) (string, 
 		if !MayBePointer(f.UncompressedSize64) {
 			continue
 		}
-		text, err := readStart(f, maxPointer)
+		text, err := bounded.ReadStart(f.Open, maxPointer)
 		if err != nil {
 			return "", err
 		}
@@ -62,7 +64,7 @@ func readRules(z *zip.Reader, prefix string) (map[string][]rule, error) {
 			continue
 		}
 
-		text, err := readStart(f, left)
+		text, err := bounded.ReadStart(f.Open, left)
 		if err != nil {
 			return nil, err
 		}

@@ -6,6 +6,8 @@ import (
 	"path"
 	"regexp"
 	"strings"
+
+	"modmirror/mirror/base/bounded"
 )
 
 var lfsAttribute = regexp.MustCompile(`(?m)^[^#\n]*\sfilter=lfs\b`)
@@ -34,7 +36,7 @@ func Find(r io.ReaderAt, size int64) (use Use, err error) {
 			continue
 		}
 
-		text, err := readStart(f, maxAttributes)
+		text, err := bounded.ReadStart(f.Open, maxAttributes)
 		_, isPointer := Parse(text)
 		switch {
 		case err != nil:
@@ -47,13 +49,4 @@ func Find(r io.ReaderAt, size int64) (use Use, err error) {
 		}
 	}
 	return use, nil
-}
-
-func readStart(f *zip.File, limit int64) ([]byte, error) {
-	r, err := f.Open()
-	if err != nil {
-		return nil, err
-	}
-	defer r.Close()
-	return io.ReadAll(io.LimitReader(r, limit))
 }
