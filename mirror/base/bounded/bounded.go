@@ -1,4 +1,4 @@
-// Package bounded limits the number of bytes that are read into memory from a stream.
+// Package bounded limits and counts the bytes of streams.
 package bounded
 
 import (
@@ -39,3 +39,16 @@ func IsTooLarge(err error) bool {
 type tooLargeError struct{ limit int64 }
 
 func (e tooLargeError) Error() string { return fmt.Sprintf("more than %d bytes", e.limit) }
+
+// Counter is a writer that counts the bytes that To accepts.
+type Counter struct {
+	To    io.Writer
+	Bytes int64
+}
+
+// Write implements [io.Writer].
+func (c *Counter) Write(p []byte) (int, error) {
+	n, err := c.To.Write(p)
+	c.Bytes += int64(n)
+	return n, err
+}

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/bounded"
 	"modmirror/replicate/catalog"
 )
 
@@ -165,17 +166,17 @@ func (w *Writer) writeBase(ctx context.Context, after int64) (b base, err error)
 	defer f.Close()
 
 	b = base{Name: fmt.Sprintf("%s%0*d-%s", basePrefix, numberWidth, after, rand.Text()), After: after}
-	sum, compressed := sha256.New(), &countingWriter{to: f}
+	sum, compressed := sha256.New(), &bounded.Counter{To: f}
 	// NewWriterLevel fails only if the compression level is invalid.
 	gz, _ := gzip.NewWriterLevel(io.MultiWriter(compressed, sum), gzip.BestSpeed)
-	plain := &countingWriter{to: gz}
+	plain := &bounded.Counter{To: gz}
 	b.Index, err = w.config.Replica.Catalog.Copy(ctx, plain)
 	if err := errors.Join(err, gz.Close()); err != nil {
 		return b, fmt.Errorf("copy the catalog: %w", err)
 	}
 
-	b.Size, b.Time = plain.n, w.config.Replica.Now()
-	ref := artifact.Ref{Digest: artifact.Digest(sum.Sum(nil)), Size: compressed.n}
+	b.Size, b.Time = plain.Bytes, w.config.Replica.Now()
+	ref := artifact.Ref{Digest: artifact.Digest(sum.Sum(nil)), Size: compressed.Bytes}
 	if err := upload(ctx, store, b.Name, ref, io.NewSectionReader(f, 0, ref.Size)); err != nil {
 		// Clean up so that retries do not fill the bucket. If this fails, pruning deletes the
 		// object later.
@@ -193,17 +194,6 @@ func parseBaseName(name string) (after int64, ok bool) {
 	// The ID comes from [rand.Text], which returns at least 26 base32 characters.
 	validID := len(id) >= 26 && strings.Trim(id, "ABCDEFGHIJKLMNOPQRSTUVWXYZ234567") == ""
 	return after, ok && validID
-}
-
-type countingWriter struct {
-	to io.Writer
-	n  int64
-}
-
-func (c *countingWriter) Write(p []byte) (int, error) {
-	n, err := c.to.Write(p)
-	c.n += int64(n)
-	return n, err
 }
 
 // probeBase requests a new catalog snapshot (a [base]) if the current one is missing from the

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/bounded"
 )
 
 // Signed is a CONTENTS file together with its signature.
@@ -25,7 +26,7 @@ type Signed struct {
 // Write writes a bundle. It calls open for each file of c in order, and reads exactly the listed
 // number of bytes from the result.
 func Write(w io.Writer, c Signed, open func(Entry) (io.Reader, error)) error {
-	out := &countingWriter{w: w}
+	out := &bounded.Counter{To: w}
 	t := tar.NewWriter(out)
 	buffer := make([]byte, 256<<10)
 	add := func(name string, size int64, r io.Reader) error {
@@ -62,7 +63,7 @@ func Write(w io.Writer, c Signed, open func(Entry) (io.Reader, error)) error {
 	if err := t.Close(); err != nil {
 		return err
 	}
-	padding := (recordSize - out.n%recordSize) % recordSize
+	padding := (recordSize - out.Bytes%recordSize) % recordSize
 	_, err := w.Write(make([]byte, padding))
 	return err
 }
@@ -73,17 +74,6 @@ const (
 	blockSize  = 512
 	recordSize = 20 * blockSize
 )
-
-type countingWriter struct {
-	w io.Writer
-	n int64
-}
-
-func (c *countingWriter) Write(p []byte) (int, error) {
-	n, err := c.w.Write(p)
-	c.n += int64(n)
-	return n, err
-}
 
 // Cost returns upper bounds for the number of bytes that f adds to the whole bundle and to
 // CONTENTS.
