@@ -28,7 +28,6 @@ func openEdges(n *Node) (*centre.Server, error) {
 		Mirror:    n.mirror,
 		Resolver:  n.modules.Resolver,
 		Private:   n.privateModules,
-		Policy:    n.rules.enforcer,
 		Journal:   &n.changedModules,
 		Recorder:  n.rules.recorder,
 		Access:    n.logins.Access,
