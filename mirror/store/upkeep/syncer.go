@@ -122,10 +122,6 @@ func (sy *Syncer) Progress() Progress {
 // Scrubber returns the Syncer's Scrubber, which the caller must run.
 func (sy *Syncer) Scrubber() *Scrubber { return sy.scrub }
 
-// Unproven returns the checker for the unverified files that an older release left in the unproven/
-// directory. [Syncer.Run] starts the checker. This method is exported for tests.
-func (sy *Syncer) Unproven() *Unproven { return sy.unproven }
-
 // ScrubReport combines the state of the scrub and of the repairs.
 type ScrubReport struct {
 	ScrubStatus
