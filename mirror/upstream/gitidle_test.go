@@ -58,7 +58,8 @@ func playIdleOutage(t *testing.T, url string, failing *atomic.Bool, requests *at
 		t.Fatal(err)
 	}
 	t.Cleanup(p.Close)
-	router := NewRouter(nil, nil, p)
+	router := NewRouter(nil, nil)
+	router.setSources([]*Private{p})
 	go p.Watch(t.Context())
 
 	for _, name := range []string{"a", "b"} {

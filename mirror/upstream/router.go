@@ -1,7 +1,6 @@
 package upstream
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -43,16 +42,12 @@ type moduleSource interface {
 	Query(ctx context.Context, path, query string) ([]byte, error)
 }
 
-// NewRouter returns a Router. It takes ownership of the public list and the private sources, and
-// closes them in [Router.Close].
-func NewRouter(public *List, modules *private.List, sources ...*Private) *Router {
+// NewRouter returns a Router without private sources; see [Router.Replace]. It takes ownership of
+// the public list and of those sources, and closes them in [Router.Close].
+func NewRouter(public *List, modules *private.List) *Router {
 	allow := func(string) error { return nil }
 	r := &Router{CheckPublic: allow, public: public, modules: modules}
-	r.setSources(sources)
-	for _, p := range sources {
-		r.clones = cmp.Or(r.clones, p.clones)
-		p.register()
-	}
+	r.setSources(nil)
 	return r
 }
 

@@ -37,7 +37,8 @@ func startRouter(t *testing.T, public *mirrortest.Upstream, sources map[string]s
 	if err != nil {
 		t.Fatal(err)
 	}
-	r := NewRouter(parse(t, public.URL(), Config{}), modules, opened...)
+	r := NewRouter(parse(t, public.URL(), Config{}), new(private.List))
+	r.Replace(modules, opened...)
 	t.Cleanup(r.Close)
 	return r
 }
