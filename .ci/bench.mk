@@ -11,7 +11,7 @@ soak: linux ## mixed load for half an hour (SOAK=5m: shorter); then goroutines a
 
 BENCH_TEST = MODMIRROR_BENCH_BINARY=$(CURDIR)/bin/modmirror $(GO_TEST) -tags bench -v
 
-bench: linux build $(if $(BENCH),$(if $(findstring bucket,$(BENCH)),versitygw) $(if $(findstring zones,$(BENCH)),strace),versitygw strace) ## measure against nginx; BENCH=zips measures one part
+bench: linux build $(if $(BENCH),$(if $(findstring bucket,$(BENCH)),versitygw) $(if $(findstring zones,$(BENCH)),strace),versitygw strace) ## measure against nginx; BENCH=zips measures one part, and BENCH_COMPARE=PATH adds another binary
 	VERSITYGW=$(CURDIR)/bin/versitygw $(BENCH_TEST) -timeout 75m -run '^TestBench$$/($(BENCH))$(if $(MEMORY),/$(MEMORY))' ./cmd/e2e/bench
 
 bench-cluster: linux build ## reads from three nodes on loopback while the leader is killed

@@ -14,17 +14,21 @@ import (
 	"time"
 
 	"modmirror/cmd/e2e/harness"
+	"modmirror/sumdb/sumdbtest"
 )
 
-// database is the go command's default checksum database.
-const database = "sum.golang.org"
+// database is the name of the corpus's checksum database.
+const database = harness.DatabaseName
 
-// round is the result of one run of wrk, with the server's CPU time.
+var databaseKey = sumdbtest.NewRepeatable(database).Key()
+
+// round is the result of one run of a client, with the server's CPU time.
 type round struct {
-	perSecond float64 // requests
-	bytes     float64 // MB a second
-	p99       float64 // ms
-	cpu       float64 // processor time of the server for one request, µs
+	perSecond float64       // requests
+	bytes     float64       // MB a second
+	p99       float64       // ms
+	cpu       float64       // processor time of the server for one request, µs
+	took      time.Duration // only for the go command
 }
 
 var measured = regexp.MustCompile(`(?m)^measured requests=(\d+) us=(\d+) bytes=(\d+) errors=(\d+) p50us=(\d+) p99us=(\d+)$`)
@@ -71,7 +75,7 @@ func (b *bench) wrk(s *server, file string, connections int, d time.Duration) (r
 	return round{perSecond: requests / us * 1e6, bytes: n[3] / us, p99: n[6] / 1e3, cpu: float64((after - before).Microseconds()) / requests}, nil
 }
 
-// goDownload runs `go mod download all` on this project's go.mod without its go.sum, with empty caches and no setting but
+// goDownload runs `go mod download all` on the project's go.mod without its go.sum, with empty caches and no setting but
 // GOPROXY and env, and returns how long it took.
 func (b *bench) goDownload(proxy string, env ...string) (time.Duration, error) {
 	dir, err := os.MkdirTemp(b.work, "client-")
@@ -79,11 +83,7 @@ func (b *bench) goDownload(proxy string, env ...string) (time.Duration, error) {
 		return 0, err
 	}
 	defer os.RemoveAll(dir)
-	mod, err := os.ReadFile(harness.Path("go.mod"))
-	if err != nil {
-		return 0, err
-	}
-	if err := os.WriteFile(filepath.Join(dir, "go.mod"), mod, 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(dir, "go.mod"), []byte(b.project.goMod), 0o600); err != nil {
 		return 0, err
 	}
 	ctx, cancel := context.WithTimeout(b.ctx, 5*time.Minute)
@@ -103,7 +103,7 @@ func (b *bench) goDownload(proxy string, env ...string) (time.Duration, error) {
 // emptyClient returns the environment of a go command that has its caches in dir, and no setting but GOPROXY.
 func emptyClient(dir, proxy string) []string {
 	return append(os.Environ(), "GOPROXY="+proxy, "GOPATH="+filepath.Join(dir, "gopath"), "GOMODCACHE="+filepath.Join(dir, "modcache"),
-		"GOENV=off", "GOFLAGS=-modcacherw", "GOSUMDB="+database, "GONOSUMDB=", "GONOPROXY=", "GOPRIVATE=", "GOTOOLCHAIN=local")
+		"GOENV=off", "GOFLAGS=-modcacherw", "GOSUMDB="+databaseKey, "GONOSUMDB=", "GONOPROXY=", "GOPRIVATE=", "GOTOOLCHAIN=local")
 }
 
 func lastLines(s string, n int) string {

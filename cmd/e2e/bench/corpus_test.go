@@ -9,75 +9,25 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"net"
 	"net/http"
+	"net/http/httptest"
 	"net/url"
 	"os"
 	"path"
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
+	"testing"
 	"time"
 
+	"golang.org/x/mod/module"
+	"golang.org/x/mod/sumdb/tlog"
 	"golang.org/x/sync/errgroup"
 
 	"modmirror/cmd/e2e/harness"
+	"modmirror/mirror/artifact"
+	"modmirror/sumdb/sumdbtest"
 )
-
-// toolchain is the large module of the corpus, as the go command asks for it.
-const toolchain = "golang.org/toolchain/@v/v0.0.1-go1.27.3.linux-amd64"
-
-// corpus is a tree of static files that answers all requests of the benchmark: this project's
-// dependencies, a toolchain, and their checksum database files. A modmirror with default settings
-// fetched and verified it. It is kept between runs.
-type corpus struct {
-	tree   string
-	mirror func() (string, error) // starts, at most once, a modmirror on the real upstream; returns its URL
-}
-
-// ServeHTTP answers from the tree. It first fetches a missing file into the tree.
-func (c *corpus) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	name := filepath.Join(c.tree, filepath.FromSlash(path.Clean("/"+r.URL.Path)))
-	if st, err := os.Stat(name); err == nil && st.Mode().IsRegular() {
-		http.ServeFile(w, r, name)
-		return
-	}
-	if err := c.record(r.Context(), name, r.URL.EscapedPath()); errors.Is(err, fs.ErrNotExist) {
-		http.Error(w, "not found", http.StatusNotFound)
-	} else if err != nil {
-		http.Error(w, err.Error(), http.StatusServiceUnavailable)
-	} else {
-		http.ServeFile(w, r, name)
-	}
-}
-
-// record fetches a missing file and writes it to name.
-func (c *corpus) record(ctx context.Context, name, escaped string) error {
-	base, err := c.mirror()
-	if err != nil {
-		return err
-	}
-	body, status, err := fetchBody(ctx, base+escaped)
-	if err != nil {
-		return err
-	}
-	if status == http.StatusNotFound {
-		return fs.ErrNotExist
-	}
-	if status != http.StatusOK {
-		return fmt.Errorf("%s: status %d: %.300s", escaped, status, body)
-	}
-	if err := os.MkdirAll(filepath.Dir(name), 0o755); err != nil {
-		return err
-	}
-	f, err := os.CreateTemp(c.tree, ".new-")
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(body)
-	return errors.Join(err, f.Chmod(0o644), f.Close(), os.Rename(f.Name(), name))
-}
 
 func fetchBody(ctx context.Context, url string) (body []byte, status int, err error) {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
@@ -95,73 +45,75 @@ func fetchBody(ctx context.Context, url string) (body []byte, status int, err er
 	return body, resp.StatusCode, err
 }
 
-// openCorpus completes the tree by a trial run with an empty client and an empty mirror. The
-// mirror's data directory is kept, and holds the whole corpus.
-func (b *bench) openCorpus() error {
-	b.tree = filepath.Join(b.dir, "tree")
-	b.stocked = filepath.Join(b.work, "stocked")
-	if err := os.MkdirAll(b.tree, 0o755); err != nil {
-		return err
+// openCorpus writes the corpus: static files for each version in the module graph of the project, and
+// for a checksum database that has these versions. Each binary then stores them.
+func (b *bench) openCorpus(t *testing.T) {
+	if b.tree != "" {
+		return
 	}
-	var online *harness.Process
-	c := &corpus{tree: b.tree, mirror: sync.OnceValues(func() (string, error) {
-		b.t.Log("the corpus lacks something: asking the real upstream")
-		var err error
-		online, err = harness.StartProcess(b.bin, b.dir, filepath.Join(b.work, "online.log"), os.Environ(), []string{"--data-dir", filepath.Join(b.dir, "online")})
-		if err != nil {
-			return "", err
+	b.project, b.tree, b.stocked = b.openProject(t), filepath.Join(b.work, "tree"), b.stockOf(0)
+
+	db := sumdbtest.NewRepeatable(database)
+	b.project.addRecords(t, db)
+	b.project.copyFiles(t, b.tree)
+	writeDatabase(t, db, b.tree)
+
+	origin := httptest.NewServer(http.FileServer(http.Dir(b.tree)))
+	defer origin.Close()
+	for i, bin := range b.binaries {
+		if err := b.stock(bin, b.stockOf(i), origin.URL); err != nil {
+			t.Fatal(err)
 		}
-		return online.URL, nil
-	})}
-	ln, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		return err
 	}
-	srv := &http.Server{Handler: c}
-	var g errgroup.Group
-	g.Go(func() error { return srv.Serve(ln) })
-	err = b.rehearse("http://" + ln.Addr().String())
-	_ = srv.Close() // ends Serve, whose error is known
-	_ = g.Wait()
-	if online != nil {
-		err = errors.Join(err, online.Stop(time.Minute))
-	}
-	return err
 }
 
-// rehearse fills the corpus through its server at the URL recorder.
-func (b *bench) rehearse(recorder string) error {
-	if _, err := b.goDownload(recorder); err != nil {
-		return err
-	}
-	rest := []string{"/sumdb/" + database + "/supported", "/sumdb/" + database + "/latest",
-		"/" + toolchain + ".info", "/" + toolchain + ".mod", "/" + toolchain + ".zip",
-		"/sumdb/" + database + "/lookup/" + strings.Replace(toolchain, "/@v/", "@", 1)}
-	mods, err := b.paths("", ".mod")
+// stockOf returns the data directory in which the i-th binary has stored the corpus.
+func (b *bench) stockOf(i int) string { return filepath.Join(b.work, fmt.Sprint("stocked", i)) }
+
+func (b *bench) stock(bin, data, origin string) error {
+	paths, err := b.paths("", "")
 	if err != nil {
 		return err
 	}
-	for _, p := range mods {
-		dir, _, _ := strings.Cut(p, "/@v/")
-		rest = append(rest, dir+"/@v/list")
-	}
-	slices.Sort(rest)
-	if err := getAll(b.ctx, recorder, slices.Compact(rest)); err != nil {
-		return err
-	}
-	s, err := b.startMirror(b.stocked, recorder)
+	paths = slices.DeleteFunc(paths, func(p string) bool { return strings.Contains(p, "/tile/") }) // a lookup stores them
+
+	s, err := b.startBinary(bin, data, origin)
 	if err != nil {
 		return err
 	}
-	defer s.stop()
-	if _, err := b.goDownload(s.url); err != nil {
-		return fmt.Errorf("rehearsal: %w", err)
-	}
-	all, err := b.paths("", "")
-	if err != nil {
+	return errors.Join(getAll(b.ctx, s.url, paths), s.stop())
+}
+
+// copyFiles copies the files that a GOPROXY serves to tree.
+func (p project) copyFiles(t *testing.T, tree string) {
+	report(t, fs.WalkDir(os.DirFS(p.files), ".", func(name string, _ fs.DirEntry, err error) error {
+		if _, parseErr := artifact.ParseRequest("/" + name); parseErr == nil {
+			writeFiles(t, filepath.Join(tree, path.Dir(name)),
+				map[string]string{path.Base(name): harness.ReadFile(t, filepath.Join(p.files, name))})
+		}
 		return err
+	}))
+}
+
+// writeDatabase writes the responses of a checksum database below tree.
+func writeDatabase(t *testing.T, db *sumdbtest.Database, tree string) {
+	names := []string{"supported", "latest"}
+	for _, m := range db.Versions() {
+		escaped, err := module.EscapePath(m.Path)
+		report(t, err)
+		names = append(names, "lookup/"+escaped+"@"+m.Version)
 	}
-	return getAll(b.ctx, s.url, all)
+	for _, tile := range tlog.NewTiles(8, 0, db.Size()) {
+		names = append(names, tile.Path())
+	}
+
+	for _, name := range names {
+		data, err := db.Get(t.Context(), "/"+name, 1<<20)
+		if err != nil {
+			t.Fatal(err)
+		}
+		writeFiles(t, filepath.Join(tree, "sumdb", db.Name(), path.Dir(name)), map[string]string{path.Base(name): string(data)})
+	}
 }
 
 // getAll requests all paths, a few at a time. Each request must succeed.

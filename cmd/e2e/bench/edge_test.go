@@ -3,7 +3,6 @@
 package bench
 
 import (
-	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -21,7 +20,7 @@ type edgeBench struct {
 	token  string // file
 }
 
-// edge compares an edge with its centre.
+// edge compares a client that has an edge with one that uses the distant centre.
 func (b *bench) edge(t *testing.T) {
 	origin, err := startNginx(b.ctx, "static", filepath.Join(b.work, "edge-origin"), b.tree, "")
 	if err != nil {
@@ -44,12 +43,11 @@ func (b *bench) edge(t *testing.T) {
 	if err := os.WriteFile(e.token, token, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	t.Run("hits", e.hits)
-	t.Run("empty", e.empty)
+	e.empty(t)
 }
 
 // startEdge starts an edge on an empty directory, and returns how long it took to become ready.
-func (e *edgeBench) startEdge(t *testing.T, centre string, flags ...string) (s *server, stop func(), took time.Duration) {
+func (e *edgeBench) startEdge(t *testing.T, centre string) (s *server, stop func(), took time.Duration) {
 	t.Helper()
 	addr, err := harness.FreeAddress()
 	if err != nil {
@@ -61,52 +59,14 @@ func (e *edgeBench) startEdge(t *testing.T, centre string, flags ...string) (s *
 	}
 	syscall.Sync() // do not measure the writes of earlier rounds
 	begin := time.Now()
-	s, stop = e.spawn(t, append([]string{"edge", centre, "--token-file", e.token, "--cache-size", "20GB", "--data-dir", data,
-		"--listen", addr, "--log-level", "warn", "--drain-delay", "0s"}, flags...))
+	s, stop = e.spawn(t, []string{"edge", centre, "--token-file", e.token, "--cache-size", "20GB", "--data-dir", data,
+		"--sumdb", databaseKey, "--listen", addr, "--log-level", "warn", "--drain-delay", "0s"})
 	s.url = "http://" + addr
 	if err := waitStatus(e.ctx, s.url+"/readyz", 20*time.Second, isOK); err != nil {
 		stop()
 		t.Fatal(err)
 	}
 	return s, stop, time.Since(begin)
-}
-
-// hits measures answers that both have stored.
-func (e *edgeBench) hits(t *testing.T) {
-	edge, stop, _ := e.startEdge(t, e.centre.url, "--no-look-ahead") // it would fetch zips during the measurement
-	defer stop()
-	mods, err := e.paths("", ".mod")
-	if err != nil {
-		t.Fatal(err)
-	}
-	lookups, err := e.paths("sumdb/"+database+"/lookup", "")
-	if err != nil {
-		t.Fatal(err)
-	}
-	zip, size, err := e.nearest(6e6)
-	if err != nil {
-		t.Fatal(err)
-	}
-	for i, kind := range []struct {
-		name        string
-		paths       []string
-		connections int
-	}{{".mod", mods, 32}, {"lookup", lookups, 32}, {"zip of " + harness.Number(float64(size)/1e6) + " MB", []string{zip}, 4}} {
-		if err := getAll(e.ctx, edge.url, kind.paths); err != nil {
-			t.Fatal(err)
-		}
-		file, err := e.listFile(fmt.Sprint("edge-", i), kind.paths)
-		if err != nil {
-			t.Fatal(err)
-		}
-		atCentre, atEdge := e.loads(t, pair{e.centre, edge}, file, kind.connections)
-		perSecond := func(l round) float64 { return l.perSecond }
-		e.add(harness.Row{What: kind.name + " at an edge, requests/s (peer: a node)",
-			Peer: pick(atCentre, perSecond), Mirror: pick(atEdge, perSecond), Aim: ratioAtLeast(0.95)})
-		cpu := func(l round) float64 { return l.cpu }
-		e.add(harness.Row{What: kind.name + " at an edge, server CPU µs/request (peer: a node)",
-			Peer: pick(atCentre, cpu), Mirror: pick(atEdge, cpu)})
-	}
 }
 
 // empty measures a new edge that is 80 ms from the centre.

@@ -6,14 +6,10 @@ import (
 	"context"
 	"fmt"
 	"net/http"
-	"net/http/httptest"
-	"os"
-	"os/exec"
 	"path"
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -29,17 +25,14 @@ const (
 	newEvery    = 50  // one in so many versions is new in a round
 )
 
-// morningModules are the main modules of one job: this repository is the company's.
-var morningModules = []string{".", "cmd/e2e/chart"}
-
 // A job is the requests of a build with an empty module cache, in their order.
 type job []string
 
 // morning replays the requests of a real build for many jobs at once: against three nodes of a
 // company with its own checksum database, and against nginx as a cache.
 func (b *bench) morning(t *testing.T) {
-	origin, build := b.recordJob(t)
-	c := b.newCompany(t)
+	origin, build := b.ownStatic(t, "morning-origin", b.tree).url, b.recordJob(t)
+	c := b.newCompany(t, denyRules) // in a new checksum database, a cooldown would refuse all new versions
 	peer := c.startNginx(t, "cache", "", origin)
 	s := b.newCluster(t, "morning", origin)
 	key, err := own.CreateKey(harness.CompanyName, filepath.Join(s.Dir, "sumdb.key"), "")
@@ -92,48 +85,20 @@ func (b *bench) morning(t *testing.T) {
 	b.add(harness.Row{What: "the same, peak RSS of a node, MB", Peer: harness.Samples{b.memory(t, peer, "VmHWM")}, Mirror: peak})
 }
 
-// recordJob runs `go mod download` in the morning's modules. It returns the requests, and the URL of
-// an upstream that answers them. That upstream keeps its files between runs, like the corpus.
-func (b *bench) recordJob(t *testing.T) (upstream string, build job) {
-	files := &corpus{tree: filepath.Join(b.dir, "morning"), mirror: sync.OnceValues(func() (string, error) {
-		p, err := harness.StartProcess(b.bin, b.dir, filepath.Join(b.work, "online.log"), os.Environ(), []string{"--data-dir", filepath.Join(b.dir, "online")})
-		if err != nil {
-			return "", err
-		}
-		t.Cleanup(func() { report(t, p.Stop(time.Minute)) })
-		return p.URL, nil
-	})}
-	report(t, os.MkdirAll(files.tree, 0o755))
-	origin := httptest.NewServer(files)
-	t.Cleanup(origin.Close)
-	var mu sync.Mutex
-	recorder := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if !strings.HasPrefix(r.URL.Path, "/sumdb/") { // a build has its go.sum
-			mu.Lock()
-			build = append(build, r.URL.EscapedPath())
-			mu.Unlock()
-		}
-		files.ServeHTTP(w, r)
-	}))
-	defer recorder.Close()
-	cache := t.TempDir()
-	for _, module := range morningModules {
-		cmd := exec.CommandContext(b.ctx, "go", "mod", "download")
-		cmd.Dir, cmd.Env = t.TempDir(), emptyClient(cache, recorder.URL)
-		for _, name := range []string{"go.mod", "go.sum"} {
-			report(t, os.WriteFile(filepath.Join(cmd.Dir, name), []byte(harness.ReadFile(t, harness.Path(path.Join(module, name)))), 0o600))
-		}
-		if out, err := cmd.CombinedOutput(); err != nil {
-			t.Fatalf("go mod download in %s: %v\n%s", module, err, lastLines(string(out), 8))
-		}
-	}
-	rehearsal, err := b.startMirror(t.TempDir(), origin.URL) // gets the records, so that no round waits for the internet
-	if err != nil {
+// recordJob returns the requests of the project's `go mod download all`.
+func (b *bench) recordJob(t *testing.T) (build job) {
+	files := newRecorder(t, "client", http.FileServer(http.Dir(b.tree)))
+	if _, err := b.goDownload(files.URL, "GONOSUMDB=*"); err != nil { // a build has its go.sum
 		t.Fatal(err)
 	}
-	report(t, getAll(b.ctx, rehearsal.url, build))
-	report(t, rehearsal.stop())
-	return origin.URL, build
+
+	var size float64
+	for _, e := range files.take() {
+		build = append(build, e.path)
+		size += fileSize(b.tree, e.path)
+	}
+	t.Logf("a job downloads %.0f MB", size/1e6)
+	return build
 }
 
 func versionOf(request string) string { return strings.TrimSuffix(request, path.Ext(request)) }

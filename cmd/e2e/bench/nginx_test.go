@@ -98,7 +98,12 @@ func nginxPath() string {
 
 // startMirror starts modmirror on a data directory. The upstream also serves the checksum database.
 func (b *bench) startMirror(data, upstream string, flags ...string) (*server, error) {
-	p, err := harness.StartProcess(b.bin, b.work, filepath.Join(b.work, "modmirror.log"), os.Environ(), append(mirrorArgs(data, upstream), flags...))
+	return b.startBinary(b.bin, data, upstream, flags...)
+}
+
+func (b *bench) startBinary(bin, data, upstream string, flags ...string) (*server, error) {
+	p, err := harness.StartProcess(bin, b.work, filepath.Join(b.work, "modmirror.log"), append(os.Environ(), harness.NoInternet),
+		append(mirrorArgs(data, upstream), flags...))
 	if err != nil {
 		return nil, err
 	}
@@ -106,7 +111,7 @@ func (b *bench) startMirror(data, upstream string, flags ...string) (*server, er
 }
 
 func mirrorArgs(data, upstream string) []string {
-	return []string{"--data-dir", data, "--upstream", upstream, "--sumdb", database + " " + upstream + "/sumdb/" + database,
+	return []string{"--data-dir", data, "--upstream", upstream, "--sumdb", databaseKey + " " + upstream + "/sumdb/" + database,
 		"--log-level", "warn", "--drain-delay", "0s"}
 }
 

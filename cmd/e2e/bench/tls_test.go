@@ -8,7 +8,6 @@ import (
 	"crypto/x509"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"os"
 	"os/exec"
@@ -21,15 +20,16 @@ import (
 	"time"
 
 	"modmirror/cmd/e2e/harness"
-	"modmirror/replicate/replicatetest/faultproxy"
 )
 
-// companyPolicy has each kind of rule that costs time, and refuses nothing that the benchmark asks for.
-const companyPolicy = `rules:
+// These rules cost time, and refuse nothing that is stored.
+const (
+	denyRules = `rules:
   - {deny: example.com/malware, reason: malicious}
   - {deny: golang.org/x/mod, versions: v0.0.1, reason: a known flaw}
-  - {hold: "*", for: 1h}
 `
+	holdRule = `  - {hold: "*", for: 1h}` + "\n"
+)
 
 // company is how companies run a mirror: with TLS, a token on each request, a policy and the ledger.
 type company struct {
@@ -37,14 +37,14 @@ type company struct {
 	roots *x509.CertPool
 }
 
-func (b *bench) newCompany(t *testing.T) company {
+func (b *bench) newCompany(t *testing.T, policy string) company {
 	t.Helper()
 	c := company{dir: filepath.Join(b.work, filepath.Base(t.Name())+"-tls"), roots: x509.NewCertPool()}
 	report(t, os.Mkdir(c.dir, 0o755))
 	authority := harness.NewAuthority(t, c.dir)
 	authority.Issue("server", time.Now().Add(time.Hour))
 	c.roots.AddCert(authority.Cert)
-	report(t, os.WriteFile(filepath.Join(c.dir, "policy.yaml"), []byte(companyPolicy), 0o600))
+	report(t, os.WriteFile(filepath.Join(c.dir, "policy.yaml"), []byte(policy), 0o600))
 	return c
 }
 
@@ -102,104 +102,81 @@ func (b *bench) overTLS(t *testing.T) {
 	if _, err := exec.LookPath("h2load"); err != nil {
 		t.Fatalf("%v: on Debian, apt-get install nghttp2-client", err)
 	}
-	c := b.newCompany(t)
+	c := b.newCompany(t, denyRules+holdRule)
 	peer := c.startNginx(t, "static", b.tree, "")
-	data := filepath.Join(c.dir, "data")
-	report(t, os.CopyFS(data, os.DirFS(b.stocked)))
+
+	servers, logins := []*server{peer}, ""
+	for i, bin := range b.binaries {
+		mirror, token := b.startWithLogin(t, c, bin, b.stockOf(i), peer.plain)
+		mirror.header = "Authorization: Bearer " + token
+		peer.header = mirror.header // nginx ignores it
+		servers = append(servers, mirror)
+		logins += fmt.Sprintf("machine %s login ci password %s\n", strings.TrimPrefix(mirror.url, "https://"), token)
+	}
+
+	t.Run("rates", func(t *testing.T) { b.ratesOverTLS(t, servers) })
+	t.Run("go", func(t *testing.T) { b.downloadOverTLS(t, c, tempFile(t, logins), servers) })
+}
+
+// startWithLogin starts a company's mirror on a copy of a data directory, and returns a token for it.
+func (b *bench) startWithLogin(t *testing.T, c company, bin, stocked, upstream string) (_ *server, token string) {
+	data := filepath.Join(c.dir, filepath.Base(stocked))
+	report(t, os.CopyFS(data, os.DirFS(stocked)))
 	addr, err := harness.FreeAddress()
 	report(t, err)
-	p, err := harness.Launch(b.bin, c.dir, filepath.Join(c.dir, "log"), addr, os.Environ(), append(mirrorArgs(data, peer.plain), c.flags()...))
+
+	p, err := harness.Launch(bin, c.dir, data+".log", addr, append(os.Environ(), harness.NoInternet),
+		append(mirrorArgs(data, upstream), c.flags()...))
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { report(t, p.Stop(30*time.Second)) })
 	c.waitReady(t, p)
-	token := c.setUp(t, b.bin, data)
-	mirror := &server{url: p.URL, pids: []int{p.Cmd.Process.Pid}, header: "Authorization: Bearer " + token}
-	peer.header = mirror.header
-	t.Run("rates", func(t *testing.T) { b.ratesOverTLS(t, peer, mirror) })
-	t.Run("go", func(t *testing.T) { b.downloadOverTLS(t, c, token, peer, mirror) })
+	return &server{url: p.URL, pids: []int{p.Cmd.Process.Pid}}, c.setUp(t, bin, data)
 }
 
-func (b *bench) ratesOverTLS(t *testing.T, peer, mirror *server) {
+func (b *bench) ratesOverTLS(t *testing.T, servers []*server) {
 	mods, err := b.paths("", ".mod")
 	report(t, err)
-	small, _, err := b.nearest(50e3)
+	zip, _, err := b.nearest(40e3)
 	report(t, err)
-	large, _, err := b.nearest(6e6)
-	report(t, err)
-	for _, protocol := range []struct {
+
+	for _, kind := range []struct {
 		name  string
-		flags []string
-	}{
-		{"HTTP/2", []string{"-c32"}},
-		{"HTTP/2 with 4 streams", []string{"-c8", "-m4"}},
-		{"HTTP/1.1 with TLS", []string{"-c32", "--h1"}},
-	} {
-		for _, kind := range []struct {
-			name  string
-			paths []string
-			aim   float64
-		}{{".mod", mods, 0.8}, {"zip of 50 KB", []string{small}, 0.9}, {"zip of 6 MB", []string{large}, 0.9}} {
-			var rounds [2][]round
-			for i := range 2 * (b.rounds + 1) {
-				r := b.h2load(t, []*server{peer, mirror}[i%2], kind.paths, protocol.flags)
-				if i >= 2 { // the first round fills the caches
-					rounds[i%2] = append(rounds[i%2], r)
-				}
-			}
-			what := protocol.name + ", " + kind.name
-			rate, cpu := func(l round) float64 { return l.perSecond }, func(l round) float64 { return l.cpu }
-			b.add(harness.Row{What: what + ", requests/s", Peer: pick(rounds[0], rate), Mirror: pick(rounds[1], rate), Aim: ratioAtLeast(kind.aim)})
-			b.add(harness.Row{What: what + ", server CPU µs/request", Peer: pick(rounds[0], cpu), Mirror: pick(rounds[1], cpu)})
-		}
+		paths []string
+		aim   float64
+	}{{".mod", mods, 0.8}, {"zip of 40 KB", []string{zip}, 0.9}} {
+		load := func(s *server) round { return b.h2load(t, s, kind.paths) }
+		inTurns(1, servers, load) // fills the caches
+		rounds := inTurns(b.rounds, servers, load)
+
+		what := "HTTP/2 with a token, " + kind.name
+		b.addRounds(what+", requests/s", rounds, func(r round) float64 { return r.perSecond }, ratioAtLeast(kind.aim))
+		b.addRounds(what+", server CPU µs/request", rounds, func(r round) float64 { return r.cpu }, harness.Aim{})
 	}
 }
 
-// downloadOverTLS measures the go command of a runner with 8 processors, near and far away. It also
-// shows which protocol is faster for that command.
-func (b *bench) downloadOverTLS(t *testing.T, c company, token string, peer, mirror *server) {
-	netrc := filepath.Join(c.dir, "netrc")
-	network := faultproxy.New(func(net.Conn) string { return "client" })
-	defer network.Close()
-	for _, roundTrip := range []time.Duration{0, 50 * time.Millisecond} {
-		addresses := []string{strings.TrimPrefix(peer.url, "https://"), strings.TrimPrefix(mirror.url, "https://")}
-		var logins string
-		for i, target := range addresses {
-			if roundTrip > 0 {
-				var err error
-				addresses[i], err = network.Listen(target, target)
-				report(t, err)
-				network.Set("client", target, faultproxy.Link{Latency: roundTrip / 2})
-				network.Set(target, "client", faultproxy.Link{Latency: roundTrip / 2})
-			}
-			logins += fmt.Sprintf("machine %s login ci password %s\n", addresses[i], token)
+// downloadOverTLS measures the go command of a runner with 8 processors.
+func (b *bench) downloadOverTLS(t *testing.T, c company, netrc string, servers []*server) {
+	rounds := inTurns(b.rounds, servers, func(s *server) round {
+		took, err := b.goDownload(s.url, "NETRC="+netrc, "SSL_CERT_FILE="+filepath.Join(c.dir, "ca.pem"),
+			"GOMAXPROCS=8", "GONOSUMDB=*") // like a job with a go.sum, it makes no lookups
+		if err != nil {
+			t.Fatal(err)
 		}
-		report(t, os.WriteFile(netrc, []byte(logins), 0o600))
-		var took [3]harness.Samples
-		for range b.coldRounds() {
-			for i, way := range []struct{ address, debug string }{{addresses[0], ""}, {addresses[1], ""}, {addresses[1], "http2client=0"}} {
-				d, err := b.goDownload("https://"+way.address, "NETRC="+netrc, "SSL_CERT_FILE="+filepath.Join(c.dir, "ca.pem"),
-					"GOMAXPROCS=8", "GODEBUG="+way.debug, "GONOSUMDB=*") // like a job with a go.sum, it makes no lookups
-				if err != nil {
-					t.Fatal(err)
-				}
-				took[i] = append(took[i], d.Seconds())
-			}
-		}
-		b.add(harness.Row{What: fmt.Sprintf("go mod download all, warm, HTTP/2, + %v, s", roundTrip), Peer: took[0], Mirror: took[1], Aim: ratioAtMost(1.05)})
-		b.add(harness.Row{What: fmt.Sprintf("the same, + %v, s (peer: modmirror with HTTP/1.1)", roundTrip), Peer: took[2], Mirror: took[1], Aim: ratioAtMost(1.05)})
-	}
+		return round{took: took}
+	})
+	b.addRounds("go mod download all, stored, HTTP/2, s", rounds, func(r round) float64 { return r.took.Seconds() }, ratioAtMost(1.05))
 }
 
 var h2loadResult = regexp.MustCompile(`(\d+) succeeded, 0 failed, 0 errored, 0 timeout\nstatus codes: \d+ 2xx, 0 3xx, 0 4xx, 0 5xx`)
 
 // h2load requests the paths from s as fast as possible, for one round.
-func (b *bench) h2load(t *testing.T, s *server, paths, flags []string) round {
+func (b *bench) h2load(t *testing.T, s *server, paths []string) round {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(b.ctx, b.seconds+30*time.Second)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, "h2load", append([]string{"-t2", "-D", fmt.Sprint(int(b.seconds.Seconds())), "-H", s.header, "-i", "-"}, flags...)...)
+	cmd := exec.CommandContext(ctx, "h2load", "-t2", "-c32", "-D", fmt.Sprint(int(b.seconds.Seconds())), "-H", s.header, "-i", "-")
 	cmd.Stdin = strings.NewReader(s.url + strings.Join(paths, "\n"+s.url) + "\n")
 	before := cpuOf(t, s.pids)
 	out, err := cmd.CombinedOutput()

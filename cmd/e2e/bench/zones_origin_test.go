@@ -23,6 +23,10 @@ import (
 	"modmirror/sumdb/sumdbtest"
 )
 
+// defaultRoots lead to about 60 modules.
+const defaultRoots = "github.com/spf13/cobra@v1.10.2,github.com/spf13/viper@v1.21.0,go.uber.org/zap@v1.27.0," +
+	"github.com/labstack/echo/v4@v4.13.3,github.com/jackc/pgx/v5@v5.7.2,github.com/redis/go-redis/v9@v9.7.0"
+
 // project is a program with real dependencies.
 type project struct {
 	source       string
@@ -31,9 +35,11 @@ type project struct {
 	files        string // directory with every version of the module graph, laid out as a GOPROXY
 }
 
-// openProject returns a program that imports the given PACKAGE@VERSION roots, each the root package
-// of its module. On the first run, the go command downloads the graph from its own GOPROXY.
-func (b *bench) openProject(t *testing.T, roots ...string) project {
+// openProject returns a program that imports defaultRoots, or the PACKAGE@VERSION roots in BENCH_ROOTS.
+// Each is the root package of its module. On the first run, the go command downloads the graph from
+// its own GOPROXY.
+func (b *bench) openProject(t *testing.T) project {
+	roots := strings.Split(cmp.Or(os.Getenv("BENCH_ROOTS"), defaultRoots), ",")
 	dir := filepath.Join(b.dir, "projects", artifact.RefOf(fmt.Append(nil, roots)).Digest.String())
 	cache := filepath.Join(b.dir, "projects", "modcache")
 	p := project{source: "package app\n", directMod: emptyMod, files: filepath.Join(cache, "cache", "download")}
@@ -72,6 +78,22 @@ func (b *bench) openProject(t *testing.T, roots ...string) project {
 	return p
 }
 
+// addRecords adds all versions to db.
+func (p project) addRecords(t *testing.T, db *sumdbtest.Database) {
+	report(t, fs.WalkDir(os.DirFS(p.files), ".", func(name string, _ fs.DirEntry, err error) error {
+		if req, parseErr := artifact.ParseRequest("/" + name); parseErr == nil && req.Kind == artifact.Mod {
+			name = filepath.Join(p.files, name)
+			zipSum, _ := os.ReadFile(strings.TrimSuffix(name, "mod") + "ziphash") // absent without a zip
+			modSum := mirrortest.ModSum([]byte(harness.ReadFile(t, name)))
+			db.Add(req.Module, cmp.Or(string(zipSum), sumdbtest.Sum(name)), modSum)
+			db.Grow(500) // in the real database, two versions of a graph rarely share a tile
+		}
+		return err
+	}))
+
+	db.Grow(1 << 16) // most records that a build needs are older than a few days
+}
+
 const emptyMod = "module app\ngo 1.26\n"
 
 func writeFiles(t *testing.T, dir string, files map[string]string) {
@@ -92,19 +114,7 @@ type origin struct {
 func newOrigin(t *testing.T, p project) *origin {
 	o := &origin{files: p.files, generated: mirrortest.New(), db: sumdbtest.New(harness.DatabaseName)}
 	o.generated.Mount("/sumdb/"+harness.DatabaseName, o.db)
-
-	report(t, fs.WalkDir(os.DirFS(p.files), ".", func(name string, _ fs.DirEntry, err error) error {
-		if req, parseErr := artifact.ParseRequest("/" + name); parseErr == nil && req.Kind == artifact.Mod {
-			name = filepath.Join(p.files, name)
-			zipSum, _ := os.ReadFile(strings.TrimSuffix(name, "mod") + "ziphash") // absent without a zip
-			modSum := mirrortest.ModSum([]byte(harness.ReadFile(t, name)))
-			o.db.Add(req.Module, cmp.Or(string(zipSum), sumdbtest.Sum(name)), modSum)
-			o.db.Grow(500) // in the real database, two versions of a graph rarely share a tile
-		}
-		return err
-	}))
-
-	o.db.Grow(1 << 16) // most records that a build needs are older than a few days
+	p.addRecords(t, o.db)
 
 	var growing sync.WaitGroup
 	growing.Go(func() {
@@ -129,8 +139,10 @@ func (o *origin) handler(roundTrip time.Duration) http.Handler {
 }
 
 // size returns the size of the real module file at a URL path, or 0.
-func (o *origin) size(path string) float64 {
-	info, err := fs.Stat(os.DirFS(o.files), strings.TrimPrefix(path, "/"))
+func (o *origin) size(path string) float64 { return fileSize(o.files, path) }
+
+func fileSize(tree, path string) float64 {
+	info, err := fs.Stat(os.DirFS(tree), strings.TrimPrefix(path, "/"))
 	if err != nil {
 		return 0
 	}

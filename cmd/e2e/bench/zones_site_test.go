@@ -28,6 +28,7 @@ type layout struct {
 	name                     string
 	nodes                    int
 	zones, robin, own, async bool
+	atLeader                 bool    // the client uses the leader, not a follower
 	slowDisk                 bool    // each fsync of a node takes slowFsync longer
 	quota                    bool    // the client and each node have one simulated core; see quotaFactor
 	bin                      string  // replaces the binary under test
@@ -41,6 +42,14 @@ func (l layout) slowdown() time.Duration {
 		return quotaFactor
 	}
 	return 1
+}
+
+// withoutMirror returns the name of the layout in which the same client has no mirror.
+func (l layout) withoutMirror() string {
+	if l.quota {
+		return "core-direct"
+	}
+	return "direct"
 }
 
 // coldSite is a layout with empty nodes. The go command reaches them through a recording proxy.
@@ -136,6 +145,8 @@ func (s *coldSite) waitReady() {
 	switch {
 	case s.nodes == 0:
 		s.targets = []string{s.upstream.Listener.Addr().String()}
+	case s.atLeader:
+		s.targets = []string{s.WaitLeader().Listen}
 	case s.nodes > 1 && !s.robin:
 		s.targets = []string{otherNodes(s.Cluster, s.WaitLeader())[0].Listen}
 	}

@@ -3,7 +3,6 @@
 package bench
 
 import (
-	"cmp"
 	"fmt"
 	"os"
 	"os/exec"
@@ -22,11 +21,9 @@ const (
 	zoneRoundTrip     = 80 * time.Millisecond
 	slowFsync         = 10 * time.Millisecond // as on a network volume
 
-	// zonesRoots lead to about 60 modules.
-	zonesRoots = "github.com/spf13/cobra@v1.10.2,github.com/spf13/viper@v1.21.0,go.uber.org/zap@v1.27.0," +
-		"github.com/labstack/echo/v4@v4.13.3,github.com/jackc/pgx/v5@v5.7.2,github.com/redis/go-redis/v9@v9.7.0"
-
 	asyncFlag = "--async-commit"
+
+	otherSuffix = "-other" // ends the name of a layout that runs BENCH_COMPARE
 )
 
 var layouts = []layout{
@@ -37,6 +34,7 @@ var layouts = []layout{
 	{name: "slow-lan", nodes: 3, slowDisk: true, baseline: "direct", limit: 1.5},
 	{name: "lan-robin", nodes: 3, robin: true, baseline: "lan", limit: 1.3},
 	{name: "zones", nodes: 3, zones: true, baseline: "lan", limit: 1.5},
+	{name: "leader", nodes: 3, zones: true, atLeader: true, baseline: "zones"},
 	{name: "robin", nodes: 3, zones: true, robin: true, baseline: "zones", limit: 1.3},
 	{name: "own", nodes: 3, zones: true, own: true, baseline: "lan", limit: 2},
 	{name: "async", nodes: 3, zones: true, async: true, baseline: "lan", limit: 1.1},
@@ -44,6 +42,7 @@ var layouts = []layout{
 	{name: "core-one", nodes: 1, quota: true, baseline: "core-direct", limit: 1.25},
 	{name: "core-lan", nodes: 3, quota: true, baseline: "core-direct"},
 	{name: "core-zones", nodes: 3, zones: true, quota: true, baseline: "core-direct"},
+	{name: "core-leader", nodes: 3, zones: true, atLeader: true, quota: true, baseline: "core-direct"},
 }
 
 // coldCommand is a go command: a row of the table.
@@ -68,11 +67,10 @@ func getCommand(what string) coldCommand {
 }
 
 // zones measures cold go commands in each layout. ZONES_COMMANDS and ZONES_LAYOUTS select cells by
-// comma-separated names. ZONES_ROOTS replaces zonesRoots, and ZONES_FLAGS adds flags to the nodes.
-// ZONES_COMPARE names other binaries, such as the last release, which take turns in each layout.
+// comma-separated names. ZONES_FLAGS adds flags to the nodes.
 // The requests of each cell's last run are written to traces/ in BENCH_DIR.
 func (b *bench) zones(t *testing.T) {
-	p := b.openProject(t, strings.Split(cmp.Or(os.Getenv("ZONES_ROOTS"), zonesRoots), ",")...)
+	p := b.openProject(t)
 	o := newOrigin(t, p)
 
 	commands := slices.Concat([]coldCommand{getCommand("github.com/spf13/cobra")}, p.commands(), []coldCommand{
@@ -89,7 +87,7 @@ func (b *bench) zones(t *testing.T) {
 		t.Log("the layouts with a CPU quota need root")
 		columns = slices.DeleteFunc(columns, func(l layout) bool { return l.quota })
 	}
-	columns = withOtherBinaries(columns, strings.Fields(os.Getenv("ZONES_COMPARE")))
+	columns = withOtherBinaries(columns, b.binaries[1:])
 
 	table := "| s |"
 	for _, l := range columns {
@@ -119,7 +117,7 @@ func withOtherBinaries(columns []layout, binaries []string) (all []layout) {
 
 		for _, bin := range binaries {
 			other := l
-			other.name, other.bin, other.limit = l.name+"-"+filepath.Base(bin), bin, 0
+			other.name, other.bin, other.limit = l.name+otherSuffix, bin, 0
 			all = append(all, other)
 		}
 	}
@@ -154,7 +152,7 @@ func (b *bench) measureCold(t *testing.T, o *origin, c coldCommand, columns []la
 	}
 
 	runs := map[string][]coldRun{}
-	round := func(t *testing.T) {
+	measure := func(t *testing.T, round int) {
 		var sites []*coldSite
 		for _, l := range columns {
 			sites = append(sites, b.launchSite(t, l, o)) // the elections run side by side
@@ -163,8 +161,8 @@ func (b *bench) measureCold(t *testing.T, o *origin, c coldCommand, columns []la
 			s.waitReady() // before any measurement, which starting nodes would slow
 		}
 
-		for _, s := range sites {
-			for range runsPerSite {
+		for repeat := range runsPerSite {
+			for _, s := range turnsOf(round+repeat, sites) {
 				args := c.args
 				if c.newOn != "" {
 					args += " " + o.release(c.newOn)
@@ -174,13 +172,15 @@ func (b *bench) measureCold(t *testing.T, o *origin, c coldCommand, columns []la
 				run := s.runGo(args, c.files)
 				runs[s.name] = append(runs[s.name], run)
 				writeFiles(t, filepath.Join(b.dir, "traces"), map[string]string{c.name + "-" + s.name: run.trace()})
+				if repeat == runsPerSite-1 {
+					s.kill()
+				}
 			}
-			s.kill()
 		}
 	}
 
-	for range rounds {
-		if !t.Run(c.name, round) {
+	for round := range rounds {
+		if !t.Run(c.name, func(t *testing.T) { measure(t, round) }) {
 			t.FailNow()
 		}
 	}
@@ -205,6 +205,14 @@ func (b *bench) addColdRows(o *origin, c coldCommand, columns []layout, runs map
 		}
 		b.add(row)
 
+		if direct := secondsOf(runs[l.withoutMirror()]); len(direct) > 0 {
+			b.add(harness.Row{What: fmt.Sprintf("cold %s, %s, times as long as with no mirror", c.name, l.name),
+				Mirror: ratiosByRound(row.Mirror, direct)})
+		}
+		if other := secondsOf(runs[l.name+otherSuffix]); len(other) > 0 {
+			b.addBinaries(fmt.Sprintf("cold %s, %s, s", c.name, l.name), []harness.Samples{row.Mirror, other})
+		}
+
 		var cpu harness.Samples
 		for _, run := range runs[l.name] {
 			wasted = append(wasted, run.wasted(o))
@@ -220,6 +228,14 @@ func (b *bench) addColdRows(o *origin, c coldCommand, columns []layout, runs map
 	if c.newOn == "" {
 		b.add(harness.Row{What: "cold " + c.name + ", wasted prefetches, % of bytes", Mirror: wasted, Aim: harness.LessThan(10)})
 	}
+}
+
+// ratiosByRound divides each sample by the baseline of the same round.
+func ratiosByRound(samples, baseline harness.Samples) (ratios harness.Samples) {
+	for round, s := range samples {
+		ratios = append(ratios, s/baseline[round])
+	}
+	return ratios
 }
 
 func secondsOf(runs []coldRun) (s harness.Samples) {

@@ -101,15 +101,6 @@ func (m etcdMember) waitCommit(t *testing.T) time.Duration {
 	return time.Since(begin)
 }
 
-// keepWriting writes keys until ctx is done. It gives up a write that a frozen leader has swallowed.
-func (m etcdMember) keepWriting(ctx context.Context) {
-	for task.Sleep(ctx, writePause) {
-		ctx, cancel := context.WithTimeout(ctx, time.Second)
-		_ = m.put(ctx)
-		cancel()
-	}
-}
-
 func (m etcdMember) put(ctx context.Context) error {
 	return m.post(ctx, "/v3/kv/put", `{"key": "aw==", "value": "dg=="}`, &struct{}{})
 }

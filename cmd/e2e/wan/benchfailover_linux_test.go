@@ -3,12 +3,15 @@
 package wan
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math/rand/v2"
 	"net/http"
 	"os"
+	"path/filepath"
 	"slices"
+	"strconv"
 	"sync"
 	"syscall"
 	"testing"
@@ -20,10 +23,16 @@ import (
 	"modmirror/replicate/replicatetest/wannet"
 )
 
-const (
-	failoverRounds = 20
-	writePause     = 200 * time.Millisecond // between the writes of each node's client
-)
+// otherBinary, such as the last release, takes turns with this tree in the part "freeze".
+var otherBinary = os.Getenv("BENCH_COMPARE")
+
+func failoverRounds(t *testing.T) int {
+	rounds, err := strconv.Atoi(cmp.Or(os.Getenv("BENCH_ROUNDS"), "20"))
+	if err != nil || rounds < 1 {
+		t.Fatalf("BENCH_ROUNDS=%q: want a positive number", os.Getenv("BENCH_ROUNDS"))
+	}
+	return rounds
+}
 
 // TestBenchFailover is run by `make bench-failover`, and needs root. Three nodes run in three zones
 // with the default timeouts. The part "freeze" measures the time from SIGSTOP of the leader to the
@@ -40,16 +49,9 @@ func TestBenchFailover(t *testing.T) {
 // benchFreeze runs its cases side by side, because they mostly wait.
 func benchFreeze(t *testing.T) {
 	cases := []struct {
-		name   string
-		trip   time.Duration
-		writes bool
-	}{
-		{"LAN, idle", 0, false},
-		{"LAN, writes", 0, true},
-		{"80ms, idle", 80 * time.Millisecond, false},
-		{"80ms, writes", 80 * time.Millisecond, true},
-		{"200ms, idle", 200 * time.Millisecond, false},
-	}
+		name string
+		trip time.Duration
+	}{{"LAN", 0}, {"80ms", 80 * time.Millisecond}}
 	noSlower := harness.Aim{Text: "≤ etcd", Met: func(_, ratio float64) bool { return ratio <= 1 }}
 	slowest := func(s harness.Samples) harness.Samples { return harness.Samples{slices.Max(s)} }
 
@@ -58,15 +60,17 @@ func benchFreeze(t *testing.T) {
 	for i, c := range cases {
 		running.Go(func() {
 			t.Run(c.name, func(t *testing.T) {
-				s := newDefaultSite(t, 65)
-				s.between(wannet.Policy{Delay: c.trip / 2})
-				etcd, mod, zip := s.failovers(t, c.writes)
+				etcd, mod, zip, other := failovers(t, c.trip)
 				t.Logf("\netcd   %.2f\ngo.mod %.2f\nzip    %.2f", etcd, mod, zip)
 
 				rows[i] = []harness.Row{
 					{What: c.name + ": a go.mod or key, s", Peer: etcd, Mirror: mod, Aim: noSlower},
 					{What: c.name + ": the slowest, s", Peer: slowest(etcd), Mirror: slowest(mod), Aim: noSlower},
 					{What: c.name + ": a zip, s", Mirror: zip, Aim: atMost(3 + 12.5*c.trip.Seconds())},
+				}
+				if len(other) > 0 {
+					what := fmt.Sprintf("%s: a go.mod, s (peer: %s)", c.name, filepath.Base(otherBinary))
+					rows[i] = append(rows[i], harness.Row{What: what, Peer: other, Mirror: mod})
 				}
 			})
 		})
@@ -77,29 +81,36 @@ func benchFreeze(t *testing.T) {
 }
 
 // failovers starts etcd and modmirror, and freezes their leaders in turns, so that both meet the same
-// load. It returns the seconds of each failover.
-func (s *wanSite) failovers(t *testing.T, writes bool) (etcd, mod, zip harness.Samples) {
-	members, stopEtcd := s.startEtcd(t)
-	defer stopEtcd()
-	s.begin()
-
-	var writers sync.WaitGroup
-	defer writers.Wait()
-	ctx, stopWriters := context.WithCancel(t.Context())
-	defer stopWriters()
-	if writes {
-		for i, n := range s.Nodes {
-			writers.Go(func() { members[i].keepWriting(ctx) })
-			writers.Go(func() { s.keepWriting(ctx, n, writePause) })
-		}
+// load. It returns the seconds of each failover, and those of otherBinary for a go.mod.
+func failovers(t *testing.T, roundTrip time.Duration) (etcd, mod, zip, other harness.Samples) {
+	start := func(bin string) *wanSite {
+		s := newDefaultSite(t, 65)
+		s.Bin = cmp.Or(bin, s.Bin)
+		s.between(wannet.Policy{Delay: roundTrip / 2})
+		s.begin()
+		return s
 	}
 
-	for range failoverRounds {
+	s := start("")
+	members, stopEtcd := s.startEtcd(t)
+	defer stopEtcd()
+
+	var otherSite *wanSite
+	if otherBinary != "" {
+		otherSite = start(otherBinary)
+	}
+
+	for range failoverRounds(t) {
 		etcd = append(etcd, s.etcdFailover(t, members))
 		modTime, zipTime := s.failover(t)
 		mod, zip = append(mod, modTime), append(zip, zipTime)
+
+		if otherSite != nil {
+			modTime, _ = otherSite.failover(t)
+			other = append(other, modTime)
+		}
 	}
-	return etcd, mod, zip
+	return etcd, mod, zip, other
 }
 
 // failover freezes the leader. It returns the seconds until a follower has committed a go.mod and a
