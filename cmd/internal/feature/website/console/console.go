@@ -49,8 +49,10 @@ type Config struct {
 	Proxies   fairshare.Proxies
 	Observer  *cluster.Observer
 	Usage     func(*http.Request, usage.Period) usage.Figures
-	// Confirm waits briefly, and names the places that lack a change which this node has applied.
-	Confirm func(context.Context) api.Confirmation
+	// Confirm waits briefly, and names the members that lack a change which this node has applied.
+	// SilentEdges does the same for edges.
+	Confirm     func(context.Context) []cluster.Unconfirmed
+	SilentEdges func(context.Context) []api.Edge
 
 	// Bindings returns the operator API. It is a function because the route table contains these
 	// pages.

@@ -37,7 +37,9 @@ func revokeOnce(v *pageState) error {
 		what = "all tokens and sessions of " + person
 	}
 	v.status, v.Notices, v.template, v.Data = http.StatusOK, nil, "", nil
-	v.showSuccess(v.config.Confirm(v.r.Context()), "You have revoked %s.", what)
+	ctx := v.r.Context()
+	reach := api.Confirmation{Unconfirmed: v.config.Confirm(ctx), SilentEdges: v.config.SilentEdges(ctx)}
+	v.showSuccess(reach, "You have revoked %s.", what)
 	return nil
 }
 
@@ -78,7 +80,7 @@ func (v *pageState) ownDecision(q api.WaiverDecision, approves bool) (api.Waiver
 		return api.Waiver{}, false
 	}
 
-	found[0].Unconfirmed = v.config.Confirm(v.r.Context()).Unconfirmed
+	found[0].Unconfirmed = v.config.Confirm(v.r.Context())
 	return found[0], true
 }
 
