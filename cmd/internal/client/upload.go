@@ -82,7 +82,7 @@ func (s *Server) uploadError(resp *http.Response, body []byte) error {
 	case status == http.StatusUnauthorized:
 		text += "\n" + tokenHint
 	case status == http.StatusMethodNotAllowed:
-		text += "\nthe mirror is too old for uploads, or its load balancer blocks PUT; tell its operator"
+		text += "\na load balancer may block PUT; tell the mirror's operator"
 	case status == http.StatusRequestEntityTooLarge && resp.Header.Get(artifact.CodeHeader) == "":
 		text += "\na load balancer limits the size of requests; ask the mirror's operator to raise the limit"
 	}
