@@ -49,7 +49,7 @@ type latestGoMod struct {
 // latestWithGoMod returns the latest version of e that has a go.mod and that r may see, or nil. It
 // caches the result, because a popular module has thousands of dependents.
 func (x *Index) latestWithGoMod(ctx context.Context, r Reader, e *entry, rulesEpoch uint64) (*version, error) {
-	epoch := rulesEpoch + uint64(e.count.Load())
+	epoch := rulesEpoch + uint64(e.changes.Load())
 	if e.private.Load() {
 		epoch += x.catalog.TagsEpoch(e.path)
 	}
