@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"modmirror/cmd/internal/api"
+	"modmirror/mirror/web/layout"
 	"modmirror/replicate/catalog"
 )
 
@@ -40,6 +41,10 @@ func revokeOnce(v *pageState) error {
 	ctx := v.r.Context()
 	reach := api.Confirmation{Unconfirmed: v.config.Confirm(ctx), SilentEdges: v.config.SilentEdges(ctx)}
 	v.showSuccess(reach, "You have revoked %s.", what)
+	if person != "" {
+		v.addNotice(layout.Warn, "CI tokens that this person made, or that have the same name, stay valid. "+
+			"See the list of tokens.")
+	}
 	return nil
 }
 
