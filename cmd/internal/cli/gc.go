@@ -31,7 +31,8 @@ Failed publications and crashes can leave unreferenced blobs. After 24 hours of 
 moves to the trash. It is restored if a version refers to it again. It is deleted after
 --trash-keep, or earlier if the disk is low.
 
-The node refuses if it cannot reach a leader or if its catalog is damaged.`,
+The node refuses if it cannot reach a leader or if its catalog is damaged. Give --server the URL of one
+node, not that of a load balancer.`,
 		Args: cobra.NoArgs,
 	}
 
