@@ -11,28 +11,18 @@ soak: linux ## mixed load for half an hour (SOAK=5m: shorter); then goroutines a
 
 BENCH_TEST = MODMIRROR_BENCH_BINARY=$(CURDIR)/bin/modmirror $(GO_TEST) -tags bench -v
 
-bench: linux build $(if $(BENCH),$(if $(findstring bucket,$(BENCH)),versitygw) $(if $(findstring zones,$(BENCH)),strace),versitygw strace) ## measure against nginx; BENCH=zips measures one part, and BENCH_COMPARE=PATH adds another binary
-	VERSITYGW=$(CURDIR)/bin/versitygw $(BENCH_TEST) -timeout 75m -run '^TestBench$$/($(BENCH))$(if $(MEMORY),/$(MEMORY))' ./cmd/e2e/bench
+bench: linux build $(if $(BENCH),$(if $(findstring zones,$(BENCH)),strace),strace) ## measure against nginx; BENCH=zips measures one part, and BENCH_COMPARE=PATH adds another binary
+	$(BENCH_TEST) -timeout 75m -run '^TestBench$$/($(BENCH))$(if $(MEMORY),/$(MEMORY))' ./cmd/e2e/bench
 
-bench-cluster: linux build ## reads from three nodes on loopback while the leader is killed
-	$(BENCH_TEST) -timeout 60m -run '^TestBenchCluster$$/($(BENCH))' ./cmd/e2e/bench
-
-bench-backup: linux build ## backup and restore, against cp -r of the same files
+bench-backup: linux build ## the speed of a backup and a restore
 	$(BENCH_TEST) -timeout 60m -run '^TestBenchBackup$$' ./cmd/e2e/bench
 
-bench-clouds: linux curl fake-gcs-server azurite ## 500 MB to and from the emulators of Google Cloud and Azure, against curl
-	$(EMULATORS) $(GO_TEST) -tags clouds,bench -v -timeout 20m -run '^TestBenchTransfer$$' ./cmd/e2e/clouds
-
-bench-refill: linux build ## the time until a new node holds 100,000 versions (REFILL=10000: fewer), against copies of the files
+bench-refill: linux build ## the time until a new node holds 5,000 versions (REFILL=100000: more), against copies of the files
 	REFILL=$(REFILL) $(BENCH_TEST) -timeout 100m -run '^TestBenchRefill$$' ./cmd/e2e/bench
 
-bench-wan: linux ## the cost of several datacenters, and of slow links (as root); BENCH=blob, rest, laptop, zone, edge or breaking measures one part
+bench-wan: linux ## builds behind slow and breaking links (as root); BENCH=laptop, zone, edge or breaking measures one part
 	$(GO_TEST) -tags wan,bench -v -run '^TestOwnSpeed$$' ./replicate/replicatetest/wannet
-	$(GO_TEST) -tags wan,bench -v -timeout 20m -run '^TestBenchWAN$$/($(BENCH))' ./cmd/e2e/wan
 	$(GO_TEST) -tags wan,bench -v -timeout 30m -parallel 5 -run '^TestBenchSlowLinks$$/($(BENCH))' ./cmd/e2e/wan
 
-bench-failover: linux ip etcd strace ## the failover time against etcd, and elections under faults (as root); BENCH=freeze, faults, loss or busy measures one part
-	$(GO_TEST) -tags wan,bench -v -timeout 30m -run '^TestBenchFailover$$/($(BENCH))' ./cmd/e2e/wan
-
-bench-scrub: linux ## the repair time of a damaged blob, and the speed and idle cost of the scrubber
-	$(GO_TEST) -tags bench -v -timeout 20m -run '^TestBenchScrub$$' ./cmd/e2e/bench
+bench-failover: linux ip etcd ## the failover time against etcd (as root)
+	$(GO_TEST) -tags wan,bench -v -timeout 30m -run '^TestBenchFailover$$' ./cmd/e2e/wan

@@ -78,9 +78,8 @@ QUICK_BUILD = GOFLAGS="$(GOFLAGS) '-gcflags=all=-l -dwarf=false' -gcflags=std="
 VERSITYGW_PACKAGE = github.com/versity/versitygw/cmd/versitygw
 FAKE_GCS_PACKAGE = github.com/fsouza/fake-gcs-server
 
-# Only benchmarks depend on the server's speed.
 versitygw:
-	cd cmd/e2e/s3/versitygw && $(if $(filter bench,$(MAKECMDGOALS)),,$(QUICK_BUILD)) go build -o $(CURDIR)/bin/versitygw $(VERSITYGW_PACKAGE)
+	cd cmd/e2e/s3/versitygw && $(QUICK_BUILD) go build -o $(CURDIR)/bin/versitygw $(VERSITYGW_PACKAGE)
 
 fake-gcs-server:
 	cd cmd/e2e/clouds/fakegcs && $(QUICK_BUILD) go build -o $(CURDIR)/bin/fake-gcs-server $(FAKE_GCS_PACKAGE)

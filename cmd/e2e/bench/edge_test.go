@@ -3,12 +3,18 @@
 package bench
 
 import (
+	"net"
+	"net/http"
+	"net/http/httputil"
+	"net/url"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"syscall"
 	"testing"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"modmirror/cmd/e2e/harness"
 )
@@ -89,4 +95,35 @@ func (e *edgeBench) empty(t *testing.T) {
 	e.add(harness.Row{What: "start of an empty edge to ready, centre + 80ms, ms", Mirror: start, Aim: harness.LessThan(1000)})
 	e.add(harness.Row{What: "go mod download all, empty edge, centre + 80ms, s (peer: the centre itself)",
 		Peer: direct, Mirror: through, Aim: ratioAtMost(0.4)})
+}
+
+// delayed starts a proxy for origin that delays every answer, and returns its URL.
+func delayed(t *testing.T, origin string, delay time.Duration) string {
+	t.Helper()
+	u, err := url.Parse(origin)
+	if err != nil {
+		t.Fatal(err)
+	}
+	proxy := httputil.NewSingleHostReverseProxy(u)
+	proxy.Transport = &http.Transport{MaxIdleConnsPerHost: 256, DisableCompression: true}
+	ln, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	srv := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		timer := time.NewTimer(delay)
+		defer timer.Stop()
+		select {
+		case <-timer.C:
+			proxy.ServeHTTP(w, r)
+		case <-r.Context().Done():
+		}
+	})}
+	var g errgroup.Group
+	g.Go(func() error { return srv.Serve(ln) })
+	t.Cleanup(func() {
+		_ = srv.Close() // ends Serve, whose error is known
+		_ = g.Wait()
+	})
+	return "http://" + ln.Addr().String()
 }

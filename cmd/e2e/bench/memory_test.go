@@ -53,7 +53,7 @@ func (b *bench) memoryLoads(t *testing.T) {
 	}
 
 	t.Run("s3", func(t *testing.T) {
-		n := s.startNode(t, bucketFlag("memory"))
+		n := s.startNode(t, "--bucket=s3://mirror/memory")
 		n.getAll(90, "/example.com/medium%d/@v/v1.0.0.zip")
 		n.waitForBucket()
 		add(t, "90 new zips of 8 MB with a bucket, MiB", n.peak(), aloneMiB)

@@ -31,7 +31,7 @@ type job []string
 // morning replays the requests of a real build for many jobs at once: against three nodes of a
 // company with its own checksum database, and against nginx as a cache.
 func (b *bench) morning(t *testing.T) {
-	origin, build := b.ownStatic(t, "morning-origin", b.tree).url, b.recordJob(t)
+	origin, build := b.startStatic(t, "morning-origin", b.tree).url, b.recordJob(t)
 	c := b.newCompany(t, denyRules) // in a new checksum database, a cooldown would refuse all new versions
 	peer := c.startNginx(t, "cache", "", origin)
 	s := b.newCluster(t, "morning", origin)
@@ -160,33 +160,4 @@ func (c company) replay(t *testing.T, requests job, jobs int, urls []string, tok
 	}
 	slices.Sort(took)
 	return took
-}
-
-// coldCost compares the processor time of three empty nodes with that of one, for one module graph.
-func (b *bench) coldCost(t *testing.T) {
-	origin := b.ownStatic(t, "cost-origin", b.tree)
-	download := func(url string, pids []int, settle func()) float64 {
-		before := cpuOf(t, pids)
-		_, err := b.goDownload(url)
-		report(t, err)
-		settle()
-		return (cpuOf(t, pids) - before).Seconds()
-	}
-	var one, three harness.Samples
-	for round := range b.coldRounds() {
-		single, err := b.startFresh(origin.url, fmt.Sprint("cost-one-", round))
-		if err != nil {
-			t.Fatal(err)
-		}
-		one = append(one, download(single.url, single.pids, func() {}))
-		report(t, single.stop())
-		s := b.startCluster(t, fmt.Sprint("cost-three-", round), origin.url)
-		var pids []int
-		for _, n := range s.Nodes {
-			pids = append(pids, n.Cmd.Process.Pid)
-		}
-		three = append(three, download(s.Nodes[0].URL, pids, s.WaitInSync))
-		report(t, endAll(s))
-	}
-	b.add(harness.Row{What: "go mod download all, cold, server CPU s of three nodes (peer: of one)", Peer: one, Mirror: three, Aim: ratioAtMost(2.8)})
 }

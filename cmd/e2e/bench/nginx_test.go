@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"strings"
 	"syscall"
+	"testing"
 	"text/template"
 	"time"
 
@@ -133,3 +134,13 @@ func waitStatus(ctx context.Context, url string, limit time.Duration, good func(
 }
 
 func isOK(status int) bool { return status == http.StatusOK }
+
+// startStatic starts nginx with the files in tree, until the test ends.
+func (b *bench) startStatic(t *testing.T, name, tree string) *server {
+	s, err := startNginx(b.ctx, "static", filepath.Join(b.work, name), tree, "")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { report(t, s.stop()) })
+	return s
+}

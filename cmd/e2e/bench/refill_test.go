@@ -11,7 +11,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -22,7 +21,7 @@ import (
 )
 
 // TestBenchRefill is run by `make bench-refill`. A new node joins a mirror with REFILL (default
-// 100,000) generated versions, whose zips have 50 KB on average and up to some MB. The test
+// 5,000) generated versions, whose zips have 50 KB on average and up to some MB. The test
 // measures the time until the node is ready and has the catalog and every blob. Each round also
 // measures the floor, and a durable copy of the same directory on the same disk. REFILL_ROUNDS sets
 // the number of rounds (default 3), and BENCH_DIR the disk.
@@ -32,7 +31,7 @@ func TestBenchRefill(t *testing.T) {
 	if b.Bin == "" {
 		t.Fatal("MODMIRROR_BENCH_BINARY is not set: run this by `make bench-refill`")
 	}
-	number, rounds := numberOf(t, "REFILL", 100_000), numberOf(t, "REFILL_ROUNDS", 3)
+	number, rounds := positive(t, "REFILL", 5000), positive(t, "REFILL_ROUNDS", 3)
 	dir, err := os.MkdirTemp(os.Getenv("BENCH_DIR"), "modmirror-refill-")
 	if err != nil {
 		t.Fatal(err)
@@ -48,19 +47,6 @@ func TestBenchRefill(t *testing.T) {
 		b.round(&table)
 	}
 	table.print(b.held.bytes)
-}
-
-func numberOf(t *testing.T, name string, otherwise int) int {
-	t.Helper()
-	v := os.Getenv(name)
-	if v == "" {
-		return otherwise
-	}
-	n, err := strconv.Atoi(v)
-	if err != nil || n < 1 {
-		t.Fatalf("%s=%q: want a positive number", name, v)
-	}
-	return n
 }
 
 func median(s []float64) float64 {

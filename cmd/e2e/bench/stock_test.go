@@ -35,21 +35,12 @@ import (
 // typical sizes. Each has an info, a go.mod and a zip. Their records are appended to db.
 func stockUsual(t *testing.T, dir string, db *sumdbtest.Database, number int) {
 	t.Helper()
-	stockWith(t, dir, db, number, newZipPool().zip)
-}
-
-// zipMaker makes the zip of the i-th version, and its h1.
-type zipMaker func(m module.Version, i int) ([]byte, string, error)
-
-// stockWith is stockUsual for other zips.
-func stockWith(t *testing.T, dir string, db *sumdbtest.Database, number int, zipOf zipMaker) {
-	t.Helper()
 	n, err := replicate.Open(t.Context(), replicate.Config{Dir: dir})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer func() { report(t, n.Close()) }()
-	zips, err := writeZips(dir, number, zipOf)
+	zips, err := writeZips(dir, number)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -131,7 +122,7 @@ type usualZip struct {
 
 // writeZips writes number zips directly into the store below dir. An fsync for each of them would
 // be slow, and is not part of the measurement.
-func writeZips(dir string, number int, zipOf zipMaker) ([]usualZip, error) {
+func writeZips(dir string, number int) ([]usualZip, error) {
 	s, err := store.Open(dir) // makes the directories
 	if err != nil {
 		return nil, err
@@ -145,12 +136,12 @@ func writeZips(dir string, number int, zipOf zipMaker) ([]usualZip, error) {
 			return nil, err
 		}
 	}
-	out := make([]usualZip, number)
+	pool, out := newZipPool(), make([]usualZip, number)
 	var g errgroup.Group
 	g.SetLimit(4)
 	for i := range number {
 		g.Go(func() error {
-			b, sum, err := zipOf(usualVersion(i), i)
+			b, sum, err := pool.zip(usualVersion(i), i)
 			if err != nil {
 				return err
 			}
@@ -160,30 +151,6 @@ func writeZips(dir string, number int, zipOf zipMaker) ([]usualZip, error) {
 		})
 	}
 	return out, g.Wait()
-}
-
-// randomZip is a [zipMaker] for one incompressible file, of 64 KiB on average.
-func randomZip(m module.Version, i int) ([]byte, string, error) {
-	data := make([]byte, 1+rand.New(rand.NewPCG(1, uint64(i))).IntN(128<<10))
-	_, _ = rand.NewChaCha8([32]byte{byte(i), byte(i >> 8), byte(i >> 16)}).Read(data) // never fails
-
-	z := mirrortest.Zip(m, map[string]string{"go.mod": string(modOf(m, i)), "data.bin": string(data)})
-	return z, mirrortest.ZipSum(z), nil
-}
-
-// goModZip is a [zipMaker] for zips with only a go.mod. It does not compress, which would take longer
-// than all else.
-func goModZip(m module.Version, i int) ([]byte, string, error) {
-	var b bytes.Buffer
-	z := zip.NewWriter(&b)
-	w, err := z.CreateHeader(&zip.FileHeader{Name: m.String() + "/go.mod", Method: zip.Store})
-	if err != nil {
-		return nil, "", err
-	}
-
-	_, _ = w.Write(modOf(m, i)) // to memory
-	err = z.Close()
-	return b.Bytes(), mirrortest.ZipSum(b.Bytes()), err
 }
 
 // zipPool has files that are already compressed. 5 GB of zips can be built from them at the speed

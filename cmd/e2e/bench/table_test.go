@@ -17,7 +17,3 @@ func ratioAtLeast(x float64) harness.Aim {
 func ratioAtMost(x float64) harness.Aim {
 	return harness.Aim{Text: "≤ " + harness.Number(x) + " ×", Met: func(_, ratio float64) bool { return ratio <= x }}
 }
-
-func exactly(x float64) harness.Aim {
-	return harness.Aim{Text: harness.Number(x), Met: func(value, _ float64) bool { return value == x }}
-}

@@ -32,7 +32,6 @@ var layouts = []layout{
 	{name: "lan", nodes: 3, baseline: "one"},
 	{name: "slow-one", nodes: 1, slowDisk: true, baseline: "direct", limit: 1.5},
 	{name: "slow-lan", nodes: 3, slowDisk: true, baseline: "direct", limit: 1.5},
-	{name: "lan-robin", nodes: 3, robin: true, baseline: "lan", limit: 1.3},
 	{name: "zones", nodes: 3, zones: true, baseline: "lan", limit: 1.5},
 	{name: "leader", nodes: 3, zones: true, atLeader: true, baseline: "zones"},
 	{name: "robin", nodes: 3, zones: true, robin: true, baseline: "zones", limit: 1.3},

@@ -1,4 +1,4 @@
-//go:build s3 || bench
+//go:build s3
 
 package harness
 
@@ -38,7 +38,7 @@ func StartS3(t *testing.T, dir string, options minio.MakeBucketOptions) *S3Serve
 	t.Helper()
 	bin := os.Getenv("VERSITYGW")
 	if bin == "" {
-		t.Fatal("VERSITYGW does not name the server's binary; run make s3 or make bench")
+		t.Fatal("VERSITYGW does not name the server's binary; run make s3")
 	}
 
 	address, err := FreeAddress()

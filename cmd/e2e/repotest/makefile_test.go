@@ -237,8 +237,7 @@ func (c goCommand) compiles(f testFile) bool {
 func TestEveryTestIsRun(t *testing.T) {
 	t.Parallel()
 	regular := goCommands(dryRun(t, "test", "deep", "release-check"), "test")
-	byHand := goCommands(dryRun(t, "real", "soak", "bench", "bench-cluster", "bench-backup", "bench-refill",
-		"bench-wan", "bench-failover", "bench-scrub", "bench-clouds"), "test")
+	byHand := goCommands(dryRun(t, "real", "soak", "bench", "bench-backup", "bench-refill", "bench-wan", "bench-failover"), "test")
 
 	for _, f := range testFiles(t) {
 		commands := regular

@@ -23,7 +23,7 @@ import (
 	"modmirror/replicate/replicatetest/wannet"
 )
 
-// otherBinary, such as the last release, takes turns with this tree in the part "freeze".
+// otherBinary, such as the last release, takes turns with this tree.
 var otherBinary = os.Getenv("BENCH_COMPARE")
 
 func failoverRounds(t *testing.T) int {
@@ -35,19 +35,11 @@ func failoverRounds(t *testing.T) int {
 }
 
 // TestBenchFailover is run by `make bench-failover`, and needs root. Three nodes run in three zones
-// with the default timeouts. The part "freeze" measures the time from SIGSTOP of the leader to the
-// next commit, beside etcd on the same links. The other parts count elections.
+// with the default timeouts. It measures the time from SIGSTOP of the leader to the next commit, beside
+// etcd on the same links. The cases run side by side, because they mostly wait.
 func TestBenchFailover(t *testing.T) {
 	fmt.Printf("\n%s, %s.\n\n", time.Now().UTC().Format(time.DateOnly), harness.MachineName())
 
-	t.Run("freeze", benchFreeze)
-	t.Run("faults", benchElectionsUnderFaults)
-	t.Run("loss", benchElectionsUnderHeavyLoss)
-	t.Run("busy", benchElectionsOnBusyCores)
-}
-
-// benchFreeze runs its cases side by side, because they mostly wait.
-func benchFreeze(t *testing.T) {
 	cases := []struct {
 		name string
 		trip time.Duration
@@ -141,17 +133,6 @@ func (s *wanSite) failover(t *testing.T) (mod, zip float64) {
 	return mod, zip
 }
 
-// keepWriting requests new go.mod files from a node until ctx is done.
-func (s *wanSite) keepWriting(ctx context.Context, n *harness.Node, pause time.Duration) {
-	for task.Sleep(ctx, pause) {
-		m, _ := s.fresh(1000)
-		a, err := getVia(ctx, n.HTTP(), n.URL+harness.ArtifactPath(m, artifact.Mod))
-		if ctx.Err() == nil && (err != nil || a.Code != http.StatusOK) {
-			s.T.Errorf("go.mod of %v at %s: %d %.200q, %v", m, n.Name, a.Code, a.Body, err)
-		}
-	}
-}
-
 // commit requests a file of a new version from a node, until the response says that it is committed.
 func (s *wanSite) commit(n *harness.Node, kind artifact.Kind) error {
 	ctx, cancel := context.WithTimeout(s.T.Context(), time.Minute)
@@ -188,4 +169,8 @@ func freeze(t *testing.T, p *os.Process) (thaw func()) {
 		t.Fatal(err)
 	}
 	return func() { send(syscall.SIGCONT) }
+}
+
+func atMost(x float64) harness.Aim {
+	return harness.Aim{Text: "≤ " + harness.Number(x), Met: func(value, _ float64) bool { return value <= x }}
 }

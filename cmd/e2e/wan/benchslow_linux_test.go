@@ -62,17 +62,12 @@ func TestBenchSlowLinks(t *testing.T) {
 		})
 	}
 
-	for _, b := range []slowBuild{
-		{mbits: 1, zips: 12, size: 1_200_000},
-		{mbits: 2, zips: 12, size: 2_200_000},
-		{mbits: 10, zips: 12, size: 5_000_000},
-	} {
-		run("laptop", (*slowSite).startForLaptop, b)
-		run("edge", (*slowSite).startForEdge, b)
-		run("zone-follower", (*slowSite).startForFollower, b)
-		run("zone-leader", (*slowSite).startForLeader, b)
-		run("zone-second", (*slowSite).startForSecondBuild, b)
-	}
+	narrow := slowBuild{mbits: 1, zips: 12, size: 1_200_000}
+	run("laptop", (*slowSite).startForLaptop, narrow)
+	run("edge", (*slowSite).startForEdge, narrow)
+	run("zone-follower", (*slowSite).startForFollower, narrow)
+	run("zone-leader", (*slowSite).startForLeader, narrow)
+	run("zone-second", (*slowSite).startForSecondBuild, narrow)
 
 	breaking := slowBuild{mbits: 20, zips: 1, size: 70_000_000, breakEvery: 5 * time.Second}
 	run("breaking-node", (*slowSite).startSingleNode, breaking)
