@@ -84,10 +84,12 @@ func (b *refillBench) round(table *costTable) {
 	b.T.Helper()
 	full, to := b.Nodes[0], filepath.Join(b.Dir, "copy")
 
-	table.add("cp -r; sync", costOfCopy(b.T, full.Dir, to))
+	// The node runs, and replaces its other files at any time.
+	blobs := filepath.Join(full.Dir, "blobs")
+	table.add("cp -r; sync", costOfCopy(b.T, blobs, to))
 	b.gone(to)
 	const untar = `mkdir "$1" && tar -C "$0" -cf - . | tar -C "$1" -xf - && sync -f "$1"`
-	table.add("tar | tar; sync", costOfCommand(b.T, "sh", "-c", untar, full.Dir, to))
+	table.add("tar | tar; sync", costOfCommand(b.T, "sh", "-c", untar, blobs, to))
 	b.gone(to)
 	b.does("sync", "-f", b.Dir)
 	table.add(floorRow, b.floor.measure(b.T))
