@@ -36,9 +36,9 @@ func fakeNode(t *testing.T, serve func(call int, w http.ResponseWriter, r *http.
 
 	var calls atomic.Int32
 	server := listen("server")
-	server.Handle("POST /v1/export/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		serve(int(calls.Add(1)), w, r)
-	}))
+	handler := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { serve(int(calls.Add(1)), w, r) })
+	server.Handle("POST /v1/export/", handler)
+	server.Handle("GET /v1/export/", handler)
 
 	host := outlast.Config{Window: time.Minute}.Host("the mirror", nil)
 	host.Reached()

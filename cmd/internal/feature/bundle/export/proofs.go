@@ -64,20 +64,12 @@ func (p *proofs) placeOf(t tlog.Tile) bundle.Place {
 // previously exported tree.
 func (r *run) addProofs(ctx context.Context, database string, earlier []int64) (*proofs, error) {
 	p := r.proofs[database]
-	place := bundle.Place{Role: bundle.Head, Database: database}
-	var err error
-	if p.head, err = r.node.file(ctx, "/"+place.Name()); err != nil {
-		return nil, err
-	}
-	// The signature is not checked here. The importing mirror verifies it.
-	tree, err := tlog.ParseTree(p.head)
-	if err != nil {
+	if err := p.fetchHead(ctx, r.node); err != nil {
 		return nil, err
 	}
 
-	p.size = tree.N
 	p.common = r.spool.add(nil, bundle.Place{Role: bundle.Supported, Database: database}, []byte{})
-	p.common = r.spool.add(p.common, place, p.head)
+	p.common = r.spool.add(p.common, bundle.Place{Role: bundle.Head, Database: database}, p.head)
 
 	common := sumdb.EdgeTiles(p.size)
 	if err := r.addRecordTiles(ctx, p); err != nil {
@@ -101,13 +93,41 @@ func (r *run) addProofs(ctx context.Context, database string, earlier []int64) (
 	return p, r.spool.err
 }
 
+// fetchHead gets a tree head that includes the newest record.
+func (p *proofs) fetchHead(ctx context.Context, n node) error {
+	head, err := n.file(ctx, "/"+bundle.Place{Role: bundle.Head, Database: p.database}.Name())
+	if err != nil {
+		return err
+	}
+	if err := p.setHead(head); err != nil {
+		return err
+	}
+	if p.newest.ID < p.size {
+		return nil
+	}
+
+	// A node's latest head is an older one until the tiles of a new record have reached it. A lookup
+	// makes the node fetch them.
+	lookup, err := n.file(ctx, "/"+bundle.Place{Role: bundle.Lookup, Database: p.database, Module: p.newest.Module}.Name())
+	if err != nil {
+		return err
+	}
+	if _, _, head, err = tlog.ParseRecord(lookup); err != nil {
+		return err
+	}
+	return p.setHead(head)
+}
+
+// setHead does not check the signature. The importing mirror verifies it.
+func (p *proofs) setHead(head []byte) error {
+	tree, err := tlog.ParseTree(head)
+	p.head, p.size = head, tree.N
+	return err
+}
+
 // addRecordTiles fetches the tiles on the path from each record to the root. Records in the same
 // level-0 tile share that path.
 func (r *run) addRecordTiles(ctx context.Context, p *proofs) error {
-	if p.newest.ID >= p.size {
-		return fmt.Errorf("the node does not have the tiles for %s yet; try again", p.newest.Module)
-	}
-
 	for leaves := range slices.Chunk(slices.Sorted(maps.Keys(p.leaves)), batchSize) {
 		var tiles []tlog.Tile
 		for _, n := range leaves {
