@@ -200,7 +200,7 @@ groups:
         annotations:
           summary: The leader changed {{ $value }} times in half an hour
           runbook_url: docs/troubleshooting.md#the-leader-changes-often
-      # Blobs normally reach all nodes within seconds. Silence this alert while a new node copies a large mirror.
+      # Blobs normally reach all nodes within seconds. If a new node is still copying, remove no other node.
       - alert: ModmirrorBlobsMissing
         expr: modmirror_blobs_missing > 0
         for: 30m
@@ -287,7 +287,7 @@ groups:
 
   - name: modmirror-zones
     rules:
-      # It fires if the zone is over 15 minutes behind while the cluster has a leader. Silence it while a new zone copies data.
+      # It fires if the zone is over 15 minutes behind while the cluster has a leader. If a new zone is still copying, keep the other zones.
       - alert: ModmirrorZoneBehind
         expr: >-
           time() - max by (job, zone) (modmirror_cluster_zone_complete_timestamp_seconds) > 900
@@ -353,7 +353,7 @@ groups:
         annotations:
           summary: No node follows the other mirror
           runbook_url: docs/remote-sites.md#a-follower-stops-or-falls-behind
-      # It fires if versions are waiting to be copied, and the copy is over an hour behind. Silence it during the first copy.
+      # It fires if versions are waiting to be copied, and the copy is over an hour behind. Until a first copy is complete, keep the source running.
       - alert: ModmirrorFeedBehind
         expr: time() - modmirror_feed_through_timestamp_seconds > 3600 and modmirror_feed_behind > 0 and modmirror_feed_leading == 1
         for: 30m
@@ -540,7 +540,7 @@ groups:
         annotations:
           summary: The SAS for the bucket has expired or expires soon
           runbook_url: docs/storage.md#credentials-and-permissions
-      # Silence it during the first upload of a large mirror.
+      # Until a first upload is complete, keep your other backup.
       - alert: ModmirrorBucketBehind
         expr: max by (job) (modmirror_problems{kind="bucket-behind"}) > 0
         for: 10m
