@@ -128,7 +128,9 @@ list-stages:
 format:
 	@out=$$(gofmt -l *.go cmd mirror replicate sumdb); test -z "$$out" || { echo "gofmt -w $$out"; exit 1; }
 
-reference: ## generate docs/reference*.md and docs/contributing/proof.md from the code and their templates
+# Helm reads only files inside a chart, and prints a notice for each symbolic link, so the chart has copies.
+reference: ## generate docs/reference*.md and docs/contributing/proof.md, and copy the alerts and the dashboard into the Helm chart
+	cp deploy/prometheus/modmirror.rules.yml deploy/grafana/modmirror.json deploy/helm/files/
 	$(GO_TEST) -tags long -run '^Test(Reference|Proof)IsCurrent$$' ./cmd/e2e/repotest -reference.write
 
 

@@ -115,6 +115,17 @@ func TestDashboard(t *testing.T) {
 	}
 }
 
+func TestChartHasTheAlertsAndTheDashboard(t *testing.T) {
+	for source, inChart := range map[string]string{
+		"prometheus/modmirror.rules.yml": "helm/files/modmirror.rules.yml",
+		"grafana/modmirror.json":         "helm/files/modmirror.json",
+	} {
+		if harness.ReadDeploy(t, inChart) != harness.ReadDeploy(t, source) {
+			t.Errorf("deploy/%s differs from deploy/%s: change only the second, and run make reference", inChart, source)
+		}
+	}
+}
+
 // The metrics about zones and about a followed mirror each have an alert and a panel.
 func TestZonesAndFeedAreWatched(t *testing.T) {
 	rules, board := harness.ReadDeploy(t, "prometheus/modmirror.rules.yml"), harness.ReadDeploy(t, "grafana/modmirror.json")

@@ -1,9 +1,6 @@
 {{- $name := include "modmirror.name" . }}
 {{- $m := .Values.monitoring }}
 {{- if $m.enabled }}
-{{- if .Files.Get "files/modmirror.rules.yml" | hasPrefix "../" }}
-{{- fail "this clone has no symbolic links, which the chart's alerts need: use git clone -c core.symlinks=true" }}
-{{- end }}
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
