@@ -104,11 +104,10 @@ func (l *Link) roundTrip(ctx context.Context, q Request) (*http.Response, error)
 	defer dequeued()
 
 	var usedConn *conn // the connection that the request was sent on
-	var connKind kind
 	trace := &httptrace.ClientTrace{
 		GotConn: func(g httptrace.GotConnInfo) {
 			dequeued()
-			usedConn, connKind = connOf(g.Conn)
+			usedConn = connOf(g.Conn)
 			if q.Bulk {
 				usedConn.transfers.Add(1)
 			}
@@ -136,9 +135,9 @@ func (l *Link) roundTrip(ctx context.Context, q Request) (*http.Response, error)
 		r.Header.Set(progressHeader, "true")
 	}
 
-	transport := l.control
+	transport, connKind := l.control, kindControl
 	if q.Bulk {
-		transport = l.bulk
+		transport, connKind = l.bulk, kindBlobs
 	}
 	resp, err := transport.RoundTrip(r)
 	if err != nil {

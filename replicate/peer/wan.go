@@ -37,16 +37,6 @@ const (
 
 var kindNames = [numKinds]string{"raft", "control", "blobs"}
 
-func kindOf(proto string) kind {
-	switch proto {
-	case protoRaft:
-		return kindRaft
-	case protoH2:
-		return kindControl
-	}
-	return kindBlobs
-}
-
 // wanCounters counts received bytes by zone and kind. The zero value is ready to use.
 type wanCounters struct {
 	mu    sync.Mutex
@@ -119,12 +109,12 @@ func (c *conn) setSender(h Hello, k kind) {
 }
 
 // connOf returns the *conn underlying a TLS connection that one of the Link's HTTP clients has
-// opened, and its kind.
-func connOf(tc any) (*conn, kind) {
+// opened.
+func connOf(tc any) *conn {
 	if tc, ok := tc.(*tls.Conn); ok {
 		if c, ok := tc.NetConn().(*conn); ok {
-			return c, kindOf(tc.ConnectionState().NegotiatedProtocol)
+			return c
 		}
 	}
-	return nil, 0
+	return nil
 }
