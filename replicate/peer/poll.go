@@ -188,7 +188,7 @@ func (t *Table) poll(ctx context.Context, m Member) {
 		return
 	}
 
-	r.Status, r.Parsed = status, parsed
+	r.Parsed = parsed
 	t.recordSuccess(r, begin, now)
 }
 

@@ -31,17 +31,16 @@ type TableConfig struct {
 // Seen is the last known state of a member.
 type Seen struct {
 	Member
-	Status  json.RawMessage // the member's last status; nil if there is none yet
-	Parsed  any             // the result of Parse; must not be changed
-	At      time.Time       // when the status arrived
-	Sent    time.Time       // lower bound on when the member sent the status
-	RTT     time.Duration   // smoothed duration of a poll
-	Last    time.Duration   // duration of the last poll
-	Trip    time.Duration   // fastest recent poll, an estimate of network latency; 0 if unknown
-	Healthy bool            // the member answered recently
-	Failed  bool            // the last poll failed
-	Asked   bool            // at least one poll has finished, successfully or not
-	Err     error           // why the member is not healthy
+	Parsed  any           // the member's last status, as Parse returned it; must not be changed
+	At      time.Time     // when the status arrived
+	Sent    time.Time     // lower bound on when the member sent the status
+	RTT     time.Duration // smoothed duration of a poll
+	Last    time.Duration // duration of the last poll
+	Trip    time.Duration // fastest recent poll, an estimate of network latency; 0 if unknown
+	Healthy bool          // the member answered recently
+	Failed  bool          // the last poll failed
+	Asked   bool          // at least one poll has finished, successfully or not
+	Err     error         // why the member is not healthy
 	// Since is when the member last became healthy or unhealthy. It is zero until the first poll
 	// has finished.
 	Since  time.Time
@@ -213,7 +212,7 @@ func (t *Table) Heard(id string, status json.RawMessage) {
 	if !r.Healthy || r.failures > 0 {
 		return
 	}
-	r.Status, r.Parsed = status, parsed
+	r.Parsed = parsed
 	r.At = now
 	// The time at which the member sent its status is unknown, so assume the earliest possible
 	// time. No poll can be in transit for longer than the longest poll timeout.

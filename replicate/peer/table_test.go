@@ -99,7 +99,7 @@ func TestTable(t *testing.T) {
 		var members atomic.Pointer[[]Member]
 		members.Store(&[]Member{a.Self().Member(), b.Self().Member(), c.Self().Member(), hung.Self().Member(), other})
 		tab := NewTable(TableConfig{Link: a.Link, Interval: 16 * time.Millisecond, Members: func() []Member { return *members.Load() },
-			Parse: func(b json.RawMessage) any { return len(b) }})
+			Parse: func(b json.RawMessage) any { return string(b) }})
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan error, 1)
 		go func() { done <- tab.Run(ctx) }()
@@ -118,7 +118,7 @@ func TestTable(t *testing.T) {
 			return s
 		}
 		poll.WaitFor(t, "b is healthy, beside one that hangs", func() bool { return row("b").Healthy && asked.Load() > 5 })
-		if s := row("b"); string(s.Status) != `{"node":"b"}` || s.Parsed != len(s.Status) || s.RTT <= 0 || s.Sent.IsZero() || s.At.Before(s.Sent) || s.Zone != "z1" || s.Err != nil {
+		if s := row("b"); s.Parsed != `{"node":"b"}` || s.RTT <= 0 || s.Sent.IsZero() || s.At.Before(s.Sent) || s.Zone != "z1" || s.Err != nil {
 			t.Errorf("b: %+v", s)
 		}
 		poll.WaitFor(t, "c has an error", func() bool {
@@ -132,7 +132,7 @@ func TestTable(t *testing.T) {
 		}
 		fail.Store(true)
 		poll.WaitFor(t, "b is ill", func() bool { return !row("b").Healthy })
-		if s := row("b"); s.Err == nil || string(s.Status) != `{"node":"b"}` {
+		if s := row("b"); s.Err == nil || s.Parsed != `{"node":"b"}` {
 			t.Errorf("b when ill: %+v", s)
 		}
 		fail.Store(false)
