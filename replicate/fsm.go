@@ -174,11 +174,7 @@ func (f *fsm) Restore(r io.ReadCloser) error {
 	}
 	fault.Point(fault.SnapshotMarked)
 
-	var applied uint64
-	err := f.catalog.View(func(s catalog.Tx) error {
-		applied, _ = s.Applied()
-		return nil
-	})
+	applied, err := viewValue(f.catalog, appliedIndex)
 	if err != nil {
 		applied = f.lastApplied.Load() // the old catalog may be damaged, which must not prevent its replacement
 	}

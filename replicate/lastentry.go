@@ -53,23 +53,16 @@ func (c *Catalog) unappliedEntries() (entries []*raft.Log, _ error) {
 	}
 	defer store.Close() // opened read-only, so the error can be ignored
 
-	applied, appliedErr := viewValue(c.catalog, func(tx catalog.Tx) uint64 {
-		index, _ := tx.Applied()
-		return index
-	})
-	last, lastErr := store.LastIndex()
-	if err := errors.Join(appliedErr, lastErr); err != nil {
+	applied, err := viewValue(c.catalog, appliedIndex)
+	if err != nil {
 		return nil, err
 	}
 
-	for index := applied + 1; index <= last; index++ {
-		entry := new(raft.Log)
-		if err := store.GetLog(index, entry); err != nil {
-			return nil, err
-		}
-		entries = append(entries, entry)
-	}
-	return entries, nil
+	err = eachEntryAfter(store, applied, func(l *raft.Log) error {
+		entries = append(entries, l)
+		return nil
+	})
+	return entries, err
 }
 
 func copyToNewFile(from, to string) error {

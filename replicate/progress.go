@@ -29,6 +29,12 @@ func viewValue[T any](db *catalog.DB, f func(catalog.Tx) T) (v T, err error) {
 	return v, err
 }
 
+// appliedIndex returns the index of the last entry that was applied, for use with [viewValue].
+func appliedIndex(s catalog.Tx) uint64 {
+	index, _ := s.Applied()
+	return index
+}
+
 // Applied returns the index of the last log entry that was applied to the catalog.
 func (r Reader) Applied(ctx context.Context) (index uint64, err error) {
 	err = r.db.Read(ctx, func(s catalog.Tx) error {

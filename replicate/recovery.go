@@ -105,15 +105,15 @@ func (v *Survivor) open() (err error) {
 // Close closes the files and unlocks the data directory.
 func (v *Survivor) Close() error { return v.close() }
 
-func (v *Survivor) eachEntryAfter(index uint64, f func(l *raft.Log) error) error {
-	last, err := v.store.LastIndex()
+func eachEntryAfter(store *raftadapter.SealedLog, index uint64, f func(l *raft.Log) error) error {
+	last, err := store.LastIndex()
 	if err != nil {
 		return err
 	}
 
 	for index++; index <= last; index++ {
 		var l raft.Log
-		if err := v.store.GetLog(index, &l); err != nil {
+		if err := store.GetLog(index, &l); err != nil {
 			return err
 		}
 		if err := raftadapter.CatchPanic(func() error { return f(&l) }); err != nil {
@@ -188,7 +188,7 @@ func (r Remains) auditReason(why, cluster string) string {
 
 // applyRemaining applies the Raft log entries after index to the catalog.
 func (v *Survivor) applyRemaining(s catalog.Tx, index uint64) error {
-	return v.eachEntryAfter(index, func(l *raft.Log) error {
+	return eachEntryAfter(v.store, index, func(l *raft.Log) error {
 		err := s.ApplyLogs([]*raft.Log{l}, make([]any, 1))
 		if errors.Is(err, catalog.ErrNoChange) {
 			return nil

@@ -57,7 +57,7 @@ func (v *Survivor) Remains() (r Remains, err error) {
 		return r, err
 	}
 
-	err = v.eachEntryAfter(r.Applied, func(l *raft.Log) error {
+	err = eachEntryAfter(v.store, r.Applied, func(l *raft.Log) error {
 		r.Index = l.Index
 		r.Term = l.Term
 		if l.Type == raft.LogConfiguration {
