@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"modmirror/mirror/base/disk/fault"
+	"modmirror/mirror/base/task"
 	"modmirror/replicate/catalog"
 )
 
@@ -18,9 +19,7 @@ func (r Reader) Until(ctx context.Context, done func() bool) (_ context.Context,
 		defer cancel()
 
 		for applied := r.Wake(); !done(); applied = r.Wake() {
-			select {
-			case <-applied:
-			case <-ctx.Done():
+			if !task.Await(ctx, applied) {
 				return
 			}
 		}

@@ -223,12 +223,7 @@ func (h *Handover) watch(ctx context.Context) {
 	// fault, when raft may already have left the leader state.
 	h.term()
 
-	for {
-		select {
-		case <-h.core.transferBlocked:
-		case <-ctx.Done():
-			return
-		}
+	for task.Await(ctx, h.core.transferBlocked) {
 		if !h.transferIsStuck(ctx) {
 			continue
 		}

@@ -124,9 +124,7 @@ func (n *Node) manageCluster(ctx context.Context) {
 			n.log.Warn("check the members of the cluster", "err", err)
 		}
 
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
+		if !task.Await(ctx, tick.C) {
 			return
 		}
 	}

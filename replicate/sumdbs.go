@@ -9,6 +9,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk/fault"
+	"modmirror/mirror/base/task"
 	"modmirror/replicate/catalog"
 )
 
@@ -130,9 +131,7 @@ func notifyForks(ctx context.Context, db *catalog.DB, changed <-chan struct{}, c
 			}
 		}
 
-		select {
-		case <-changed:
-		case <-ctx.Done():
+		if !task.Await(ctx, changed) {
 			return
 		}
 	}

@@ -89,13 +89,9 @@ const searchAfter = 5 * time.Second
 func (l *RaftLog) FindMoved(ctx context.Context, seeds *peer.Seeds, log *slog.Logger) {
 	for {
 		leader, _, leaderChanged := l.Replica.Leader()
-		if leader != "" {
-			select {
-			case <-ctx.Done():
-				return
-			case <-leaderChanged:
-			}
-			continue
+		var search <-chan time.Time // stays nil while there is a leader
+		if leader == "" {
+			search = time.After(searchAfter)
 		}
 
 		select {
@@ -103,7 +99,7 @@ func (l *RaftLog) FindMoved(ctx context.Context, seeds *peer.Seeds, log *slog.Lo
 			return
 		case <-leaderChanged:
 			continue
-		case <-time.After(searchAfter):
+		case <-search:
 		}
 
 		addrs, _ := seeds.Resolve(ctx, net.DefaultResolver) // on an error, use the partial result

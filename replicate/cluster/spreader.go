@@ -17,6 +17,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/stall"
+	"modmirror/mirror/base/task"
 	"modmirror/replicate"
 	"modmirror/replicate/peer"
 )
@@ -149,10 +150,7 @@ func (s spreadingWithTiles) Wait(ctx context.Context) ([]artifact.Ack, error) {
 
 	acks, err := s.blob.Wait(ctx)
 	if err == nil {
-		select {
-		case <-s.tilesDone:
-		case <-ctx.Done():
-		}
+		task.Await(ctx, s.tilesDone)
 	}
 	return acks, err
 }
