@@ -99,14 +99,8 @@ const (
 // sendFunc sends a blob to one voter, and returns its ack.
 type sendFunc func(context.Context, peer.Member) (artifact.Ack, error)
 
-// Spread copies a blob to a quorum. It starts with as many voters as needed, and adds the next one
-// whenever a send fails or is slow. waiting lists the IDs of the nodes where a client is waiting
-// for the blob; see [Members.SpreadTargets].
-func (m *Members) Spread(ctx context.Context, ref artifact.Ref, waiting []string, send sendFunc) *Spreading {
-	targets, need := m.SpreadTargets(waiting...)
-	return spread(ctx, ref, targets, need, send)
-}
-
+// spread copies a blob to a quorum. It starts with as many voters as needed, and adds the next one
+// whenever a send fails or is slow. targets and need come from [Members.SpreadTargets].
 func spread(ctx context.Context, ref artifact.Ref, targets []peer.Member, need int, send sendFunc) *Spreading {
 	ctx, cancel := context.WithCancel(ctx)
 	s := &Spreading{cancel: cancel, done: make(chan struct{})}

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"bufio"
 	"bytes"
 	"context"
 	"encoding/binary"
@@ -16,6 +17,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/codec"
 	"modmirror/mirror/base/stall"
 	"modmirror/mirror/base/task"
 	"modmirror/replicate"
@@ -111,7 +113,8 @@ func (s *Spreader) Spread(ctx context.Context, man artifact.Manifest, k artifact
 		ack.Drop = lastEviction
 		return ack, err
 	}
-	blob := watchedSpreading{s.raft.Members.Spread(ctx, ref, waiting, send), s.raft.Replica, time.Now()}
+	targets, need := s.raft.Members.SpreadTargets(waiting...)
+	blob := watchedSpreading{spread(ctx, ref, targets, need, send), s.raft.Replica, time.Now()}
 	if man.Record.IsOwn() {
 		return blob
 	}
@@ -176,18 +179,14 @@ func uploadHeader(man artifact.Manifest, k artifact.Kind) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	b := binary.AppendUvarint([]byte{byte(k)}, uint64(len(enc)))
-	return append(b, enc...), nil
+	return codec.AppendString([]byte{byte(k)}, enc), nil
 }
 
 // maxManifest is the maximum size in bytes of an encoded manifest.
 const maxManifest = 64 << 10
 
 // readUploadHeader is the inverse of uploadHeader.
-func readUploadHeader(r interface {
-	io.Reader
-	io.ByteReader
-}) (man artifact.Manifest, k artifact.Kind, err error) {
+func readUploadHeader(r *bufio.Reader) (man artifact.Manifest, k artifact.Kind, err error) {
 	kind, err := r.ReadByte()
 	if err != nil {
 		return man, 0, err

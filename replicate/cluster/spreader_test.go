@@ -64,7 +64,7 @@ func FuzzReadSpreadHead(f *testing.F) {
 	f.Add([]byte{2, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 1})
 	f.Add([]byte{0, 0})
 	f.Fuzz(func(t *testing.T, b []byte) {
-		r := bytes.NewReader(b)
+		r := bufio.NewReader(bytes.NewReader(b))
 		man, k, err := readUploadHeader(r)
 		if err != nil {
 			return
@@ -73,7 +73,7 @@ func FuzzReadSpreadHead(f *testing.F) {
 		if err != nil {
 			t.Fatalf("%+v cannot be written again: %v", man, err)
 		}
-		if m2, k2, err := readUploadHeader(bytes.NewReader(again)); err != nil || k2 != k || m2.Module != man.Module || m2.Zip != man.Zip || m2.Mod != man.Mod {
+		if m2, k2, err := readUploadHeader(bufio.NewReader(bytes.NewReader(again))); err != nil || k2 != k || m2.Module != man.Module || m2.Zip != man.Zip || m2.Mod != man.Mod {
 			t.Fatalf("%+v becomes %+v, %v", man, m2, err)
 		}
 	})
