@@ -63,7 +63,6 @@ func openEdgeParts(n *Node, e *edge.Edge) (p roleParts, _ error) {
 
 	p.takesUploads = nil         // uploaded modules come from the centre like any others
 	p.extraWait = n.retry.Window // the centre may be waiting for its quorum
-	p.isEdge = true
 	p.privateSums, p.sumDB = e.Link.Sums, e.SumDB
 	p.noZipProbe = true // the centre answers the lookups of records too
 	p.sourceHealth = func(match string, own retry.Health) retry.Health { return own.And(e.Link.SourceHealth(match)) }

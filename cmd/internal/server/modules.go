@@ -116,7 +116,7 @@ func resolverConfig(n *Node) resolve.Config {
 		Health:       n.sourceHealth,
 		Sync:         n.syncUploads,
 		Direct:       n.sources.upstream.IsDirect(),
-		IsEdge:       n.role.isEdge,
+		IsEdge:       !n.role.isPrimary,
 		ExtraWait:    n.role.extraWait,
 		TakesUploads: n.role.takesUploads,
 		CheckAbsent:  n.replica.Histories.CheckAbsent,

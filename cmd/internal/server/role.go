@@ -54,7 +54,6 @@ type roleParts struct {
 
 	// The sources.
 	takesUploads func(path string) bool // nil if every module has an upstream
-	isEdge       bool                   // the upstream has the clones
 	extraWait    time.Duration          // for a slow upstream
 	privateSums  gate.Sums              // nil if the node computes them
 	noZipProbe   bool
