@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 
+	"modmirror/cmd/internal/feature/policy"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/guard"
 	"modmirror/replicate"
@@ -31,25 +32,20 @@ func (r currentRemovals) Removals(ctx context.Context) ([]artifact.Removal, erro
 
 // currentBlocks adds the malware blocks of second histories to those in the catalog.
 type currentBlocks struct {
-	stored    guard.Blocks
+	stored    *policy.Blocks
 	histories *replicate.Histories
-}
-
-// newCurrentBlocks returns nil if stored is nil, which means that blocks are off.
-func newCurrentBlocks(stored guard.Blocks, histories *replicate.Histories) guard.Blocks {
-	if stored == nil {
-		return nil
-	}
-	return currentBlocks{stored, histories}
 }
 
 func (b currentBlocks) Epoch() uint64 { return b.stored.Epoch() + b.histories.Epoch() }
 
-func (b currentBlocks) Blocks(ctx context.Context) ([]guard.Block, error) {
-	all, err := b.stored.Blocks(ctx)
+func (b currentBlocks) Blocks(ctx context.Context) (blocks []guard.Block, _ error) {
+	all, err := b.stored.All(ctx)
 	for _, row := range b.histories.Verdict().Refuse.Blocks {
-		block := artifact.BlockOfRow(row)
-		all = append(all, guard.Block{Module: block.Module, Reason: block.Reason, Since: block.Time, Removed: block.Removed})
+		all = append(all, artifact.BlockOfRow(row))
 	}
-	return all, err
+
+	for _, block := range all {
+		blocks = append(blocks, guard.Block{Module: block.Module, Reason: block.Reason, Since: block.Time, Removed: block.Removed})
+	}
+	return blocks, err
 }

@@ -140,8 +140,13 @@ func guardConfig(n *Node) guard.Config {
 	c := guard.Config{Access: n.role.access}
 	if !n.env.withoutRules {
 		histories := n.replica.Histories
+		var blocks guard.Blocks
+		if !n.config.Malware.Off {
+			blocks = currentBlocks{n.rules.blocks, histories}
+		}
+
 		c.Removals = n.rules.centreRules.Removals(currentRemovals{n.replica.Retention, n.cluster.Freshness, histories})
-		c.Blocks = n.rules.centreRules.Blocks(newCurrentBlocks(n.rules.blocks.ForGuard(), histories))
+		c.Blocks = n.rules.centreRules.Blocks(blocks)
 		c.Policy = n.rules.enforcer
 		c.Centre, c.SourceAppliesRules = n.role.findings, n.role.sourceAppliesRules
 		c.Shadowed = n.rules.blocks.Shadowed
