@@ -62,10 +62,8 @@ is left to do, and 1 if a node has not been upgraded yet.`,
 			return err
 		}
 		previewFinalize(out, level, status, view.Nodes)
-		if !yes {
-			if err := confirm(cmd.InOrStdin(), out, "finalize"); err != nil {
-				return err
-			}
+		if err := out.confirmUnless(yes, "finalize"); err != nil {
+			return err
 		}
 
 		req.DryRun = false

@@ -46,10 +46,8 @@ func findRival(rivals []history.Rival, name string) (_ history.Rival, ok bool) {
 // rejectRival decides against a history that no member runs.
 func rejectRival(cmd *cobra.Command, node *client.Client, out *output, rival history.Rival, yes bool) error {
 	printRejection(out, rival)
-	if !yes {
-		if err := confirm(cmd.InOrStdin(), out, "remove"); err != nil {
-			return err
-		}
+	if err := out.confirmUnless(yes, "remove"); err != nil {
+		return err
 	}
 
 	req := api.MemberChange{Verb: "remove", ID: rival.Cluster, By: client.Actor()}

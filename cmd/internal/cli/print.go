@@ -67,6 +67,14 @@ func (o *output) Write(p []byte) (int, error) {
 	return o.cmd.OutOrStdout().Write(p)
 }
 
+// confirmUnless is like [confirm], but does not ask if the operator has set --yes.
+func (o *output) confirmUnless(yes bool, verb string) error {
+	if yes {
+		return nil
+	}
+	return confirm(o.cmd.InOrStdin(), o, verb)
+}
+
 // printResult prints v as JSON, or calls text to print it in human-readable form.
 func printResult[T any](o *output, v T, text func(io.Writer, T) error) error {
 	if o.asJSON {

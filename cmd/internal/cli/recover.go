@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"strings"
 	"sync"
 	"time"
@@ -63,12 +62,12 @@ The command shows its plan and asks for confirmation. If it is interrupted, run 
 		if r.dir, err = client.StoppedDir(r.dir, stopFirst); err != nil {
 			return err
 		}
-		return r.run(cmd.Context(), cmd.InOrStdin(), out)
+		return r.run(cmd.Context(), out)
 	}
 	return cmd
 }
 
-func (r recovery) run(ctx context.Context, in io.Reader, out *output) error {
+func (r recovery) run(ctx context.Context, out *output) error {
 	if !r.show && strings.TrimSpace(r.reason) == "" {
 		return config.Errorf("--reason is needed for the audit log; to inspect the node without changes, use --show")
 	}
@@ -100,13 +99,12 @@ func (r recovery) run(ctx context.Context, in io.Reader, out *output) error {
 		return out.result(object{"cluster": report.Cluster, "survivor": report},
 			"nothing is left to do: it was recovered on %s, as cluster %s\n", report.Recovered.Format(time.RFC3339), report.Cluster)
 	}
-	return r.recover(ctx, survivor, report, in, out)
+	return r.recover(ctx, survivor, report, out)
 }
 
 // recover makes the surviving node the only voter of a new cluster. If the old cluster had other
 // members, it first checks that they are down, and asks for confirmation.
-func (r recovery) recover(ctx context.Context, survivor *replicate.Survivor, report survivorReport,
-	in io.Reader, out *output) error {
+func (r recovery) recover(ctx context.Context, survivor *replicate.Survivor, report survivorReport, out *output) error {
 	others := report.Others()
 	if len(others) > 0 && report.Node.ID != "" {
 		report.printPlan(out)
@@ -114,10 +112,8 @@ func (r recovery) recover(ctx context.Context, survivor *replicate.Survivor, rep
 			return fmt.Errorf("cannot recover: %s still responds. If it is alive, restore the quorum instead, or stop it",
 				strings.Join(listening, ", "))
 		}
-		if !r.yes {
-			if err := confirm(in, out, "recover"); err != nil {
-				return err
-			}
+		if err := out.confirmUnless(r.yes, "recover"); err != nil {
+			return err
 		}
 	}
 

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -57,12 +56,12 @@ The command shows its plan and asks for confirmation. If it is interrupted, run 
 		if r.dir, err = client.StoppedDir(r.dir, stopFirst); err != nil {
 			return err
 		}
-		return r.run(cmd.Context(), cmd.InOrStdin(), out)
+		return r.run(cmd.Context(), out)
 	}
 	return cmd
 }
 
-func (r reset) run(ctx context.Context, in io.Reader, out *output) error {
+func (r reset) run(ctx context.Context, out *output) error {
 	if !r.keepBlobs {
 		return config.Errorf("--keep-blobs is needed; to keep nothing, move the data directory away instead")
 	}
@@ -83,10 +82,8 @@ func (r reset) run(ctx context.Context, in io.Reader, out *output) error {
 		r.dir, blobSummary)
 	fmt.Fprintln(out, "Another node must have the cluster's data: a member, or a restored or recovered node.")
 	printResetLoss(ctx, out, r.dir)
-	if !r.yes {
-		if err := confirm(in, out, "reset"); err != nil {
-			return err
-		}
+	if err := out.confirmUnless(r.yes, "reset"); err != nil {
+		return err
 	}
 
 	cursors, err := tileCursors(r.dir)

@@ -24,8 +24,9 @@ func TestResetSaysWhatItKeeps(t *testing.T) {
 	kept := func() string {
 		var out strings.Builder
 		cmd := clusterResetCommand()
+		cmd.SetIn(strings.NewReader("no\n"))
 		cmd.SetOut(&out)
-		if err := (reset{dir: dir, keepBlobs: true}).run(t.Context(), strings.NewReader("no\n"), &output{cmd: cmd}); err == nil {
+		if err := (reset{dir: dir, keepBlobs: true}).run(t.Context(), &output{cmd: cmd}); err == nil {
 			t.Error("it goes on without a word")
 		}
 		return out.String()

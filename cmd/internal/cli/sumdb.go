@@ -193,10 +193,8 @@ the lookups of each name. Then run this command on any one running node.`,
 		} else {
 			fmt.Fprintln(out, "No other name is active. Its clients get no newer versions until they change GOSUMDB.")
 		}
-		if !yes {
-			if err := confirm(cmd.InOrStdin(), out, "retire"); err != nil {
-				return err
-			}
+		if err := out.confirmUnless(yes, "retire"); err != nil {
+			return err
 		}
 
 		req.DryRun = false
@@ -245,10 +243,8 @@ recovered copy of this cluster runs or has run. Then run the command on any one 
 					n.Name)
 			}
 		}
-		if !yes {
-			if err := confirm(cmd.InOrStdin(), out, "unbind"); err != nil {
-				return err
-			}
+		if err := out.confirmUnless(yes, "unbind"); err != nil {
+			return err
 		}
 
 		req.DryRun = false
