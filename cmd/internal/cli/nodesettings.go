@@ -79,7 +79,7 @@ func findLocalNode(fs *pflag.FlagSet, warnings io.Writer) *localNode {
 			return listen != "" && usesListenPort(r)
 		}
 		started, _ := r.ReadStarted() // an error is reported below, if this node is selected
-		return started != nil && sameFile(started.Config, configFile)
+		return started != nil && runfile.SameFile(started.Config, configFile)
 	}
 
 	r, err := runfile.Find(dir, config.DefaultDataDir, matchesFlags)
@@ -113,12 +113,6 @@ func valueIfSet(fs *pflag.FlagSet, name string) string {
 		return f.Value.String()
 	}
 	return ""
-}
-
-func sameFile(a, b string) bool {
-	x, errX := os.Stat(a)
-	y, errY := os.Stat(b)
-	return errX == nil && errY == nil && os.SameFile(x, y)
 }
 
 // String describes the origin of the node's settings, for use in messages.
@@ -228,7 +222,7 @@ func warnHidden(w io.Writer, variable string) {
 // nodeAccount returns the operating system account that the node runs as, or nil if it is unknown.
 // The caller must have filled in fs with [loadNodeSettings].
 func nodeAccount(fs *pflag.FlagSet) *config.Account {
-	inUnit := sameFile(valueIfSet(fs, "config"), config.SystemUnit.Config)
+	inUnit := runfile.SameFile(valueIfSet(fs, "config"), config.SystemUnit.Config)
 	if n := findLocalNode(fs, io.Discard); n != nil && n.started.User != nil {
 		return &config.Account{User: *n.started.User, InUnit: inUnit}
 	}

@@ -58,11 +58,7 @@ func setupText(fs *pflag.FlagSet, data []byte) (text string, ok bool) {
 	return text, err == nil && needsSecretsBeside(fs, file, data)
 }
 
-func isInstalled(file string) bool {
-	info, _ := os.Stat(file) // SameFile reports false after an error
-	installed, _ := os.Stat(SystemUnit.Config)
-	return os.SameFile(info, installed)
-}
+func isInstalled(file string) bool { return runfile.SameFile(file, SystemUnit.Config) }
 
 // needsSecretsBeside reports whether a node can start only with the secrets beside its configuration
 // file: the settings lack a cluster token, or name a file that is not installed in /etc/modmirror.

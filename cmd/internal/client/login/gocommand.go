@@ -13,6 +13,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"modmirror/cmd/internal/config/runfile"
 )
 
 // Go is the user's go command.
@@ -146,12 +148,8 @@ func Helper() (string, error) {
 
 	// Prefer the name in PATH if it refers to this executable. Package managers put a stable
 	// symlink there, while the real path changes with each upgrade.
-	if link, err := exec.LookPath("modmirror"); err == nil && filepath.IsAbs(link) {
-		a, _ := os.Stat(link)
-		b, _ := os.Stat(self)
-		if os.SameFile(a, b) {
-			self = link
-		}
+	if link, err := exec.LookPath("modmirror"); err == nil && filepath.IsAbs(link) && runfile.SameFile(link, self) {
+		self = link
 	}
 
 	switch {

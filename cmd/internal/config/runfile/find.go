@@ -130,6 +130,11 @@ func sameDir(a, b string) bool {
 	if abs, err := filepath.Abs(b); err == nil && abs == a {
 		return true
 	}
+	return SameFile(a, b)
+}
+
+// SameFile reports whether two paths lead to the same existing file.
+func SameFile(a, b string) bool {
 	x, errX := os.Stat(a)
 	y, errY := os.Stat(b)
 	return errX == nil && errY == nil && os.SameFile(x, y)
