@@ -133,6 +133,14 @@ func (c *checker) checkNode(ctx context.Context) {
 	}
 }
 
+// addUnreadableFiles records a failure for each file that the node's user cannot read. The other
+// checks do not notice the problem if doctor runs as root, because root can read every file.
+func (c *checker) addUnreadableFiles() {
+	for _, file := range c.Unreadable {
+		c.add(Fail, "node", file.Advice, "%s", file.Problem)
+	}
+}
+
 func (c *checker) checkCertificate(flag, certFile, keyFile string) {
 	if certFile == "" {
 		return

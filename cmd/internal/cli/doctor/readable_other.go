@@ -2,6 +2,4 @@
 
 package doctor
 
-func (c *checker) addUnreadableFiles() {}
-
 func (c *checker) mayWrite(string) bool { return true }

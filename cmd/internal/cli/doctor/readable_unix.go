@@ -10,14 +10,6 @@ import (
 	"syscall"
 )
 
-// addUnreadableFiles records a failure for each file that the node's user cannot read. The other
-// checks do not notice the problem if doctor runs as root, because root can read every file.
-func (c *checker) addUnreadableFiles() {
-	for _, file := range c.Unreadable {
-		c.add(Fail, "node", file.Advice, "%s", file.Problem)
-	}
-}
-
 // allows reports whether a file's mode grants the user the needed permission, which is 4 (read), 2
 // (write) or 1 (execute).
 func allows(info os.FileInfo, uid string, groups []string, need os.FileMode) bool {
