@@ -158,7 +158,7 @@ func (c *Cluster) PeerAddress() string {
 	return standalonePeerListen
 }
 
-var validName = lazyRegexp(`^[A-Za-z0-9]([A-Za-z0-9._-]*[A-Za-z0-9])?$`)
+var validName = LazyRegexp(`^[A-Za-z0-9]([A-Za-z0-9._-]*[A-Za-z0-9])?$`)
 
 func (c *Cluster) validate() error {
 	for flag, name := range map[string]string{"--node-id": c.NodeName, "--zone": c.Zone} {

@@ -78,7 +78,7 @@ func Git(dir string) git.Config {
 	return c
 }
 
-var directEntry = lazyRegexp(`(^|[,|])\s*direct\s*($|[,|].*)`)
+var directEntry = LazyRegexp(`(^|[,|])\s*direct\s*($|[,|].*)`)
 
 // CutDirect replaces "direct" and anything after it in a GOPROXY list with "off". The result
 // contains only proxies, so the caller can use it without setting up git.

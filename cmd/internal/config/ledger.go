@@ -86,7 +86,7 @@ type keepFlag struct {
 	warnings []string
 }
 
-var months = lazyRegexp(`^([1-9]|[1-3][0-9]) *[mM]$`)
+var months = LazyRegexp(`^([1-9]|[1-3][0-9]) *[mM]$`)
 
 // Set implements [pflag.Value]. The unit M could mean months or minutes. Set reads 1M to 39M as
 // months, because an operator is unlikely to want the ledger kept for only a few minutes.

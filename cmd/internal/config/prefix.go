@@ -22,7 +22,7 @@ var endpoints = strings.Fields(`account admin assets cached-only dependents devi
 	v1 vulndb warm webhook who`)
 
 // plainPath matches a path that needs no escaping, and contains no "." or ".." element.
-var plainPath = lazyRegexp(`^(/[\w~-][\w.~-]*)+$`)
+var plainPath = LazyRegexp(`^(/[\w~-][\w.~-]*)+$`)
 
 // ParsePrefixes parses paths such as /repository/go. Slashes at both ends are optional. It refuses
 // a prefix that could hide a module or a route.

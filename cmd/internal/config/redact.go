@@ -6,7 +6,7 @@ import (
 
 // credentials matches the user and password of a URL, with or without its scheme. It does not match
 // an @ after a slash, as in https://proxy.example.com/m/@v/list.
-var credentials = lazyRegexp(`//[^\s/"'@]+@|//[^\s/"'@:]+:[^/"'@]+@|[^\s/"'@:]+:[^\s/"'@]+@`)
+var credentials = LazyRegexp(`//[^\s/"'@]+@|//[^\s/"'@:]+:[^/"'@]+@|[^\s/"'@:]+:[^\s/"'@]+@`)
 
 // HideCredentials masks the credentials in all URLs in s. It is needed because error messages quote
 // URLs that were mistyped or passed to the wrong setting.
@@ -19,7 +19,7 @@ func HideCredentials(s string) string {
 
 // hostInSentence matches the end of a URL without a path, if punctuation or several words follow.
 // The text from there to a later @ is no password with spaces.
-var hostInSentence = lazyRegexp(`^//[^:]+:(\s+\S+\s|\d{1,5}:\s)` +
+var hostInSentence = LazyRegexp(`^//[^:]+:(\s+\S+\s|\d{1,5}:\s)` +
 	`|^//(\[\S*\]|localhost|[^:]+\.[^:]+):\d{1,5}([:;,.)]+\s|\n|\s+\S+\s)`)
 
 // hideCredential masks one match of [credentials].
@@ -35,9 +35,9 @@ func hideCredential(found string) string {
 	return strings.TrimSuffix(found, credential) + "***@"
 }
 
-var urlQuery = lazyRegexp(`\?[^,|]*`)
+var urlQuery = LazyRegexp(`\?[^,|]*`)
 
-var urlPath = lazyRegexp(`/[^,\]]+`)
+var urlPath = LazyRegexp(`/[^,\]]+`)
 
 // Redact masks the user, password and query of each URL in a setting's value. It does not parse the
 // URLs, because a password may be badly escaped. Nothing else needs masking, because all other

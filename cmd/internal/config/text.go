@@ -21,7 +21,7 @@ func Unquote(s string) string {
 	return s
 }
 
-var inQuotes = lazyRegexp("^[\"'`“‘„«]([^\"'`“”‘’«»]*)[\"'`”’“»]$")
+var inQuotes = LazyRegexp("^[\"'`“‘„«]([^\"'`“”‘’«»]*)[\"'`”’“»]$")
 
 // MeansNo reports whether s is a word such as "no", "none" or "off".
 func MeansNo(s string) bool {
@@ -29,7 +29,7 @@ func MeansNo(s string) bool {
 	return slices.Contains(words, strings.ToLower(s))
 }
 
-var homePrefix = lazyRegexp(`^(?:~([\w.-]*)|\$HOME|\$\{HOME\})(/.*|)$`)
+var homePrefix = LazyRegexp(`^(?:~([\w.-]*)|\$HOME|\$\{HOME\})(/.*|)$`)
 
 // ReadPath interprets a path as a shell would. It strips surrounding quotes and whitespace, and
 // expands ~, ~user and $HOME. If the unexpanded path exists, it is returned unchanged. Earlier
@@ -85,7 +85,7 @@ func isPresent(path string) bool {
 	return err == nil
 }
 
-// lazyRegexp returns a function that compiles pattern on first use, to keep program startup fast.
-func lazyRegexp(pattern string) func() *regexp.Regexp {
+// LazyRegexp returns a function that compiles pattern on first use, to keep program startup fast.
+func LazyRegexp(pattern string) func() *regexp.Regexp {
 	return sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(pattern) })
 }

@@ -5,11 +5,9 @@ import (
 	"fmt"
 	"net"
 	"net/url"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 
 	"modmirror/cmd/internal/config"
 	"modmirror/mirror/base/fairshare"
@@ -18,9 +16,7 @@ import (
 	"modmirror/sumdb/own"
 )
 
-var hostName = sync.OnceValue(func() *regexp.Regexp {
-	return regexp.MustCompile(`^(?i)[a-z0-9]([a-z0-9-]*[a-z0-9])?(\.[a-z0-9]([a-z0-9-]*[a-z0-9])?)*$`)
-})
+var hostName = config.LazyRegexp(`^(?i)[a-z0-9]([a-z0-9-]*[a-z0-9])?(\.[a-z0-9]([a-z0-9-]*[a-z0-9])?)*$`)
 
 func checkHost(s string) error {
 	// Reject input such as "3" or "10.0.0.1-3", which would otherwise pass as a host name.
@@ -84,9 +80,7 @@ func checkFile(name string) error {
 
 // labelledSecret matches a secret that was pasted together with its variable name or HTTP header
 // name.
-var labelledSecret = sync.OnceValue(func() *regexp.Regexp {
-	return regexp.MustCompile(`^(export )?[A-Z_]*(TOKEN|SECRET|KEY|PASSWORD)[A-Z_]*=[^=]|^(?i:bearer|[\w-]+:) `)
-})
+var labelledSecret = config.LazyRegexp(`^(export )?[A-Z_]*(TOKEN|SECRET|KEY|PASSWORD)[A-Z_]*=[^=]|^(?i:bearer|[\w-]+:) `)
 
 // checkSecret checks that a file contains a single token or password. Its errors never include the
 // file's contents.

@@ -8,10 +8,8 @@ import (
 	"os"
 	"path"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
-	"sync"
 
 	"github.com/spf13/pflag"
 	"go.yaml.in/yaml/v3"
@@ -109,9 +107,7 @@ func (d *directory) checkDataDir() error {
 }
 
 // inHome matches a line of the settings file that refers to a file under ~ or $HOME.
-var inHome = sync.OnceValue(func() *regexp.Regexp {
-	return regexp.MustCompile(`(?m)^[^#\n]*?([a-z-]+-(?:file|cert|key|ca)): *["'\[]*(?:~|\$\{?HOME)`)
-})
+var inHome = config.LazyRegexp(`(?m)^[^#\n]*?([a-z-]+-(?:file|cert|key|ca)): *["'\[]*(?:~|\$\{?HOME)`)
 
 func (d *directory) file(name string) string { return filepath.Join(d.path, filepath.FromSlash(name)) }
 

@@ -2,10 +2,10 @@ package setup
 
 import (
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
-	"sync"
+
+	"modmirror/cmd/internal/config"
 )
 
 // sharedHosts lists the public hosting services, where modules of many different owners live.
@@ -13,9 +13,7 @@ var sharedHosts = []string{"github.com", "gitlab.com", "bitbucket.org", "codeber
 
 // webPage matches the URL of an organisation's web page, which an operator might paste from a
 // browser. Such a URL is never a module path.
-var webPage = sync.OnceValue(func() *regexp.Regexp {
-	return regexp.MustCompile(`^www\.(github|gitlab|bitbucket)\.|^github\.com/orgs/|^gitlab\.com/groups/|/-/`)
-})
+var webPage = config.LazyRegexp(`^www\.(github|gitlab|bitbucket)\.|^github\.com/orgs/|^gitlab\.com/groups/|/-/`)
 
 // checkGitHost validates a private module prefix. The host must not contain a wildcard, because the
 // git token would be sent to every matching host.

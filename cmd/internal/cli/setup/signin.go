@@ -3,9 +3,7 @@ package setup
 import (
 	"errors"
 	"fmt"
-	"regexp"
 	"strings"
-	"sync"
 
 	"modmirror/cmd/internal/config"
 )
@@ -37,9 +35,7 @@ func splitClaims(s string) []string {
 }
 
 // ldapName matches an LDAP distinguished name, such as "cn=dev,dc=example".
-var ldapName = sync.OnceValue(func() *regexp.Regexp {
-	return regexp.MustCompile(`^(?i)(cn|ou|uid)=`)
-})
+var ldapName = config.LazyRegexp(`^(?i)(cn|ou|uid)=`)
 
 func checkClaim(s string) error {
 	name, value := cutClaim(s)

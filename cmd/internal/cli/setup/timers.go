@@ -8,9 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path"
-	"regexp"
 	"strings"
-	"sync"
 
 	"modmirror/cmd/internal/config"
 )
@@ -89,9 +87,7 @@ func backupParent(answer string) string {
 }
 
 // plainPath matches an absolute path that needs no quoting in a systemd unit.
-var plainPath = sync.OnceValue(func() *regexp.Regexp {
-	return regexp.MustCompile(`^/[\pL\pN_./+-]+$`)
-})
+var plainPath = config.LazyRegexp(`^/[\pL\pN_./+-]+$`)
 
 func checkBackup(s string) error {
 	switch {
@@ -132,9 +128,7 @@ func (d *directory) readTimers() error {
 	return nil
 }
 
-var placeInUnit = sync.OnceValue(func() *regexp.Regexp {
-	return regexp.MustCompile(`(?m)^Environment=PLACE=(\S+)$`)
-})
+var placeInUnit = config.LazyRegexp(`(?m)^Environment=PLACE=(\S+)$`)
 
 // backupWarnings returns a warning if the backup directory does not exist, or is on the same file
 // system as the node's data.
