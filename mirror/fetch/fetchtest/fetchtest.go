@@ -82,6 +82,9 @@ type Config struct {
 func (c *Config) setDefaults() {
 	c.Log = cmp.Or(c.Log, slog.New(slog.DiscardHandler))
 	c.Brake = cmp.Or(c.Brake, new(retry.Brake))
+	if c.Health == nil {
+		c.Health = func(string, time.Duration) retry.Health { return retry.Health{} }
+	}
 	if c.CheckSpace == nil {
 		c.CheckSpace = func(int64) error { return nil }
 	}
@@ -119,7 +122,8 @@ func Build(c Config) (*Parts, error) {
 
 		Resolver: resolve.Config{
 			Settings: c.Settings, Health: c.Health, Direct: c.Direct, TakesUploads: c.Private.IsFromUploads,
-			Sync: func(context.Context) error { return c.Starved() },
+			Sync:        func(context.Context) error { return c.Starved() },
+			CheckAbsent: func(module.Version) error { return nil },
 		},
 		Licences: guard.LicencesConfig{Catalog: noLicences{}, Policy: c.Policy, IsPrivate: isPrivate},
 		Guard: guard.Config{

@@ -94,10 +94,6 @@ func (u *uploads) CatchUp(ctx context.Context, mv module.Version) error {
 // checkAbsent keeps the 404 for a list on the search path of a stored module, so that an upload to a
 // copy of the mirror cannot stop the search for that module.
 func (u *uploads) checkAbsent(ctx context.Context, mv module.Version) error {
-	if u.config.CheckAbsent == nil {
-		return nil
-	}
-
 	err := u.config.CheckAbsent(mv)
 	if err != nil && mv.Version == "" && u.dirs.isOnSearchPath(ctx, mv) {
 		return nil
