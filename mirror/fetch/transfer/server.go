@@ -180,7 +180,7 @@ func (s *Server) Relay(ctx context.Context, w artifact.Want) error {
 	if config.Store.DurableIntact(ctx, w.Ref) == nil {
 		return nil
 	}
-	if config.Peers == nil && config.Bucket == nil {
+	if !puller.HasSources() {
 		return fmt.Errorf("this node has no other nodes to query: %w", artifact.ErrUnavailable)
 	}
 	if err := config.Store.Err(); err != nil {
