@@ -248,7 +248,7 @@ func startSite(t *testing.T, centre *fakeCentre, dir string, changes ...func(*Co
 	s := &site{t: t, ledger: ledger.Open(ledger.Config{Dir: dir + "/ledger"})}
 	var err error
 	config := Config{URL: "https://centre.example/", Dir: dir, Transport: centre, OfflineTokens: offlineTime,
-		Token: centre.token, Ledger: s.ledger,
+		Token: centre.token, Ledger: s.ledger, Counters: func() (int64, int64) { return 0, 0 },
 		Adopt: func(_ context.Context, _, body []byte, _ note.Verifier) error {
 			s.mu.Lock()
 			defer s.mu.Unlock()

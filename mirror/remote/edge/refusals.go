@@ -2,7 +2,6 @@ package edge
 
 import (
 	"context"
-	"time"
 
 	"modmirror/mirror/base/task"
 	"modmirror/mirror/guard/ledger"
@@ -32,8 +31,7 @@ func (c *Client) sendRefusals(ctx context.Context) {
 			continue
 		}
 
-		batch := Batch{Instance: c.instance, Now: time.Now(), Refusals: unsent}
-		if _, err := c.call(ctx, LedgerPath, slowTimeout, batch, &struct{}{}); err == nil {
+		if _, err := c.sendBatch(ctx, Batch{Refusals: unsent}); err == nil {
 			unsent = nil
 		}
 	}
