@@ -4,11 +4,9 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"time"
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/fairshare"
-	"modmirror/mirror/base/stall"
 )
 
 // work is a kind of local work whose memory grows with the repository. It takes a slot of its clone,
@@ -79,10 +77,10 @@ func (r *repo) awaitSlot(ctx context.Context, slots *fairshare.Pool) (leave func
 
 	// The wait counts as progress. Otherwise a peer would give up on this node, and clone the
 	// repository too. The wait ends, because the work ahead has budgets of its own.
-	defer reportEverySecond(ctx, func() *stall.Progress {
+	defer reportWait(ctx, func() int64 {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		return &stall.Progress{Stage: stall.Cloning, Bytes: r.size, At: time.Now()}
+		return r.size
 	})()
 
 	leave, err = slots.Take(ctx)

@@ -39,8 +39,8 @@ func (r *repo) roots(refs *refs) []string {
 // canonical paths.
 func removalsBelow(removed []artifact.Removal, roots []string) (matching []artifact.Removal) {
 	for _, removal := range removed {
-		p := names.Canonical(removal.Module.Path) + "/"
-		if slices.ContainsFunc(roots, func(root string) bool { return strings.HasPrefix(p, root+"/") }) {
+		p := names.Canonical(removal.Module.Path)
+		if slices.ContainsFunc(roots, func(root string) bool { return isWithin(p, root) }) {
 			matching = append(matching, removal)
 		}
 	}

@@ -94,7 +94,7 @@ func (r *remote) runProgram(ctx context.Context, w io.Writer, c call, command st
 	cmd.WaitDelay = waitDelay
 	endWithChildren(cmd)
 
-	stderr := &tailWriter{max: maxStderr}
+	stderr := new(tailWriter)
 	out := &errorRecorder{w: w}
 	cmd.Stdout, cmd.Stderr = out, stderr
 	if c.trace != nil {
@@ -216,15 +216,14 @@ func (w *errorRecorder) Write(p []byte) (n int, err error) {
 	return n, w.err
 }
 
-// tailWriter keeps the last max bytes that are written to it.
+// tailWriter keeps the last maxStderr bytes that are written to it.
 type tailWriter struct {
-	b   []byte
-	max int
+	b []byte
 }
 
 func (t *tailWriter) Write(p []byte) (int, error) {
 	t.b = append(t.b, p...)
-	if over := len(t.b) - t.max; over > 0 {
+	if over := len(t.b) - maxStderr; over > 0 {
 		t.b = append(t.b[:0], t.b[over:]...)
 	}
 	return len(p), nil

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"os"
 	"slices"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -275,7 +274,7 @@ func (s *Source) Versions(ctx context.Context, modulePath string) (b []byte, err
 			// version list cannot carry that information.
 			_, err = m.highestInfo(ctx)
 		}
-		b = []byte(strings.Join(append(list, ""), "\n"))
+		b = artifact.FormatList(list)
 		return m.markIfPackage(ctx, err)
 	})
 	return b, err
