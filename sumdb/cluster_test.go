@@ -348,7 +348,7 @@ func TestTileOfNewerTree(t *testing.T) {
 	if w := get(t, lagging, "/latest"); !strings.Contains(w.Body.String(), "tree\n3001\n") {
 		t.Errorf("%s", w.Body)
 	}
-	if s, err := lagging.Status(t.Context()); err != nil || s.Ahead != 5002 {
+	if s, err := lagging.Status(t.Context()); err != nil || lagging.ahead(s) != 5002 {
 		t.Errorf("Status = %+v, %v", s, err)
 	}
 

@@ -95,6 +95,19 @@ func want(t testing.TB, db *DB, m module.Version) artifact.Record {
 	return r
 }
 
+// ServeHTTP and ServePeer answer a request whose path lacks the prefix /sumdb/<name>.
+func (db *DB) ServeHTTP(w http.ResponseWriter, r *http.Request) { db.server.serve(w, r, r.URL.Path) }
+
+func (db *DB) ServePeer(w http.ResponseWriter, r *http.Request) {
+	db.server.servePeer(w, r, r.URL.Path)
+}
+
+// ahead returns the size of the newest head that is not committed yet, or 0.
+func (db *DB) ahead(s Status) int64 {
+	h, _ := db.history.pending.newestAbove(s.Size)
+	return h.N
+}
+
 // get asks h for path with GET.
 func get(t testing.TB, h http.Handler, path string) *httptest.ResponseRecorder {
 	t.Helper()

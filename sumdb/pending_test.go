@@ -53,7 +53,7 @@ func TestNoQuorum(t *testing.T) {
 		if w := get(t, l, "/latest"); !strings.Contains(w.Body.String(), "tree\n1001\n") {
 			t.Errorf("latest: %s", w.Body)
 		}
-		if s, err := l.Status(t.Context()); err != nil || s.Size != 1001 || s.Ahead != 1904 {
+		if s, err := l.Status(t.Context()); err != nil || s.Size != 1001 || l.ahead(s) != 1904 {
 			t.Errorf("%+v, %v", s, err)
 		}
 		before := l.src.Count("lookup")
@@ -77,7 +77,7 @@ func TestNoQuorum(t *testing.T) {
 			}
 			wantLines(t, cl, m)
 		}
-		if s, err := l.Status(t.Context()); err != nil || s.Size != 1904 || s.Ahead != 0 || len(l.history.pending.all()) != 0 {
+		if s, err := l.Status(t.Context()); err != nil || s.Size != 1904 || l.ahead(s) != 0 || len(l.history.pending.all()) != 0 {
 			t.Errorf("%+v, %v", s, err)
 		}
 	})

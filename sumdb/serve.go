@@ -60,15 +60,13 @@ func newServer(recs *records) *server {
 	}
 }
 
-// ServeHTTP answers /supported, /latest, /lookup/… and /tile/…. The caller removes the prefix
+// serve answers /supported, /latest, /lookup/… and /tile/…. The caller removes the prefix
 // /sumdb/<name>. Successful responses are byte-for-byte identical to those of x/mod's sumdb.Server.
 // Errors get specific status codes, whereas sumdb.Server reports failed operations only as 404 or
 // 500.
 //
 // With the header "Disable-Module-Fetch: true", the answer comes from stored data or is 404. No
 // source is contacted, not even in the background.
-func (db *DB) ServeHTTP(w http.ResponseWriter, r *http.Request) { db.server.serve(w, r, r.URL.Path) }
-
 func (srv *server) serve(w http.ResponseWriter, r *http.Request, path string) {
 	srv.answer(w, r, path, (*records).findViaOwner, srv.config.Retry)
 }

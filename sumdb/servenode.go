@@ -13,17 +13,13 @@ import (
 	"modmirror/mirror/base/retry"
 )
 
-// This file answers requests from other nodes of the cluster. ServePeer gives them the tiles and
+// This file answers requests from other nodes of the cluster. servePeer gives them the tiles and
 // the head that this node already has. ServeOwner looks up a version on their behalf (owner.go).
 
-// ServePeer handles a request from another node. It serves tiles from the local store, and responds
+// servePeer handles a request from another node. It serves tiles from the local store, and responds
 // to /latest with the newest verified head, even if that is not committed. It never makes requests
 // of its own, so two nodes that both lack a tile cannot keep asking each other for it. The caller
 // must strip the /sumdb/<name> prefix.
-func (db *DB) ServePeer(w http.ResponseWriter, r *http.Request) {
-	db.server.servePeer(w, r, r.URL.Path)
-}
-
 func (srv *server) servePeer(w http.ResponseWriter, r *http.Request, path string) {
 	if path == "/latest" {
 		h, err := srv.history.newest(r.Context())
@@ -46,8 +42,8 @@ func (srv *server) servePeer(w http.ResponseWriter, r *http.Request, path string
 }
 
 // ServeOwner handles a request from a peer that considers this node the owner, the node that looks
-// up a version for the whole cluster; see [Config.Owner]. Unlike ServeHTTP, it never forwards the
-// request, so two nodes that each take the other for the owner do not deadlock.
+// up a version for the whole cluster; see [Config.Owner]. Unlike [Set.ServeHTTP], it never forwards
+// the request, so two nodes that each take the other for the owner do not deadlock.
 func (db *DB) ServeOwner(w http.ResponseWriter, r *http.Request) {
 	var noRetries retry.Loop
 	db.server.answer(w, r, r.URL.Path, (*records).find, noRetries)

@@ -30,9 +30,6 @@ func NewSet(dbs ...*DB) (*Set, error) {
 	return &Set{dbs: slices.Clone(dbs)}, nil
 }
 
-// All returns the databases, in order.
-func (s *Set) All() []*DB { return slices.Clone(s.dbs) }
-
 // Record calls [DB.Record] on each database in order until it finds a record for m. Any error other
 // than "not found" ends the search, because the next database might give a different answer.
 func (s *Set) Record(ctx context.Context, m module.Version) (artifact.Record, error) {
@@ -63,7 +60,7 @@ func (s *Set) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	s.serve(w, r, (*server).serve)
 }
 
-// ServePeer routes a request for /sumdb/<name>/… to that database's [DB.ServePeer].
+// ServePeer routes a request for /sumdb/<name>/… to that database's [server.servePeer].
 func (s *Set) ServePeer(w http.ResponseWriter, r *http.Request) {
 	s.serve(w, r, (*server).servePeer)
 }

@@ -21,9 +21,8 @@ type Status struct {
 	// Checked is when a source last confirmed the committed head. It is zero if none has since the
 	// DB was opened.
 	Checked time.Time
-	Forked  bool  // whether a fork has stopped the verification of new records
-	Offline bool  // see [Config.Offline]
-	Ahead   int64 // size of the newest head that is not committed yet, or 0
+	Forked  bool // whether a fork has stopped the verification of new records
+	Offline bool // see [Config.Offline]
 	Follow  FollowStatus
 	Sources []SourceStatus
 	Peers   []SourceStatus
@@ -85,9 +84,6 @@ func (db *DB) Status(ctx context.Context) (Status, error) {
 	}
 
 	s.Size, s.Root = current.N, current.Hash
-	if h, ok := db.history.pending.newestAbove(current.N); ok {
-		s.Ahead = h.N
-	}
 	if a, err := db.history.anchor(ctx, current, anchorBits); err == nil {
 		s.Anchor = a.N
 	}
