@@ -24,6 +24,12 @@ func open(t testing.TB, c Config) *DB {
 	if c.Tiles == nil {
 		c.Tiles = openTiles(t, t.TempDir())
 	}
+	if c.Peers == nil {
+		c.Peers = func() []Source { return nil }
+	}
+	if c.MayAsk == nil {
+		c.MayAsk = func(string) error { return nil }
+	}
 	db, err := Open(c)
 	if err != nil {
 		t.Fatal(err)

@@ -51,10 +51,6 @@ type peerSet struct {
 // peers returns a source for each current peer. It also updates srcs.peerHealth, adding new peers
 // and removing those that have left.
 func (srcs *sources) peers() []*source {
-	if srcs.config.Peers == nil {
-		return nil
-	}
-
 	list := srcs.config.Peers()
 	list = list[:min(len(list), maxPeers)]
 

@@ -44,8 +44,8 @@ func (follower) ID() string           { return "follower" }
 func (follower) IsActiveLeader() bool { return false }
 
 func (s *site) start(as Node) (db *DB, stop func()) {
-	db = New(Config{Catalog: s.node.Own, Node: as, Keys: []*Key{s.key}, Witnesses: witness.New(witness.Config{}),
-		Sync: func(context.Context) error { return nil }, Alarm: s.t.Errorf, Log: slog.New(slog.DiscardHandler)})
+	db = New(alone(Config{Catalog: s.node.Own, Node: as, Keys: []*Key{s.key}, Witnesses: witness.New(witness.Config{}),
+		Sync: func(context.Context) error { return nil }, Alarm: s.t.Errorf, Log: slog.New(slog.DiscardHandler)}))
 	ctx, cancel := context.WithCancel(s.t.Context())
 	var g sync.WaitGroup
 	g.Go(func() { db.Run(ctx) })

@@ -62,11 +62,6 @@ func (db *DB) AnswerForwarded(ctx context.Context, name, path string, private bo
 // instead.
 func (db *DB) localOrForwarded(ctx context.Context, name, path string, private bool,
 	local func(context.Context) ([]byte, error)) (data []byte, forwarded bool, err error) {
-	if db.config.Forward == nil {
-		data, err = local(ctx)
-		return data, false, err
-	}
-
 	raceCtx, stop := context.WithCancel(ctx)
 	defer stop()
 

@@ -142,10 +142,6 @@ func (s *signer) findLostHead(ctx context.Context) {
 // not contain, which indicates a rollback. This node's own .head file would not reveal that if the
 // node was down when the head was signed. It also fails while too few nodes have reported.
 func (s *signer) checkLostHeads(ctx context.Context) error {
-	if s.LostHeads == nil {
-		return nil
-	}
-
 	heads, err := s.LostHeads(s.key.Name)
 	if err != nil {
 		return err

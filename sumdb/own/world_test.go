@@ -213,9 +213,9 @@ func withoutOption(c *Config) { c.UseBucket = false }
 
 // run starts one more signer, with the bucket and the option.
 func (c *testCluster) run(changes ...func(*Config)) *testCluster {
-	config := Config{Catalog: c, Node: c.node, Keys: []*Key{c.key}, Witnesses: witness.New(witness.Config{}),
+	config := alone(Config{Catalog: c, Node: c.node, Keys: []*Key{c.key}, Witnesses: witness.New(witness.Config{}),
 		Sync: func(context.Context) error { return nil }, Alarm: func(string, ...any) {}, Log: slog.New(slog.DiscardHandler),
-		Bucket: c.w, UseBucket: true}
+		Bucket: c.w, UseBucket: true})
 	for _, change := range changes {
 		change(&config)
 	}
@@ -330,4 +330,12 @@ func (c *testCluster) status() NameStatus {
 	st, err := c.db.Status(c.w.t.Context())
 	check(c.w.t, err)
 	return st.Names[0]
+}
+
+// alone completes c for a node without peers.
+func alone(c Config) Config {
+	c.CutOff = func() error { return nil }
+	c.Forward = func(context.Context, string, string, bool) ([]byte, error) { return nil, artifact.ErrUnavailable }
+	c.LostHeads = func(string) ([]tlog.Tree, error) { return nil, nil }
+	return c
 }
