@@ -81,7 +81,7 @@ func FuzzLookupPath(f *testing.F) {
 		if err != nil {
 			return
 		}
-		esc, err := escape(m)
+		esc, err := Escape(m)
 		if err != nil {
 			t.Fatalf("%q: %v", p, err)
 		}

@@ -212,9 +212,8 @@ func (p Proof) Verify(m module.Version, keys []note.Verifier, strict bool) (v Ve
 
 // defaultVerifier returns the go command's built-in key for sum.golang.org.
 func defaultVerifier() note.Verifier {
-	spec, specErr := ParseSpec("sum.golang.org")
-	key, err := note.NewVerifier(spec.Key)
-	if err := errors.Join(specErr, err); err != nil {
+	key, err := note.NewVerifier(knownKeys["sum.golang.org"])
+	if err != nil {
 		panic(err)
 	}
 	return key

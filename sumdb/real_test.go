@@ -43,7 +43,7 @@ func realFiles() *sumdbtest.Files {
 // realLookup returns the recorded response and its tree head.
 func realLookup(t testing.TB, m module.Version) (msg, head []byte) {
 	t.Helper()
-	esc, err := escape(m)
+	esc, err := Escape(m)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -151,7 +151,7 @@ func TestRealAnchors(t *testing.T) {
 	l, _ := newReal(t)
 	publishReal(t, l, realModules...)
 	for _, m := range realModules {
-		esc, _ := escape(m)
+		esc, _ := Escape(m)
 		w := get(t, l, "/lookup/"+esc)
 		_, note, _ := strings.Cut(w.Body.String(), "\n\n")
 		want := "go.sum database tree\n66398721\n"
@@ -201,7 +201,7 @@ func TestRealNewerClient(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	esc, _ := escape(realModules[0])
+	esc, _ := Escape(realModules[0])
 	off.server.replies.Put("/lookup/"+esc, lookupReply{module: realModules[0], reply: newReply(slices.Concat(text, now.note), typeText, cacheLookup), newest: now.N}, 0, 0)
 	c.Cache = map[string][]byte{}
 	if lines, err := c.Lookup(realModules[0]); err == nil {

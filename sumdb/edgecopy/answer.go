@@ -82,16 +82,12 @@ func (c *logCopy) fetchAnswer(ctx context.Context, m module.Version, record arti
 		return answer{}, err
 	}
 
-	path, err := module.EscapePath(m.Path)
-	if err != nil {
-		return answer{}, err
-	}
-	version, err := module.EscapeVersion(m.Version)
+	escaped, err := sumdb.Escape(m)
 	if err != nil {
 		return answer{}, err
 	}
 
-	msg, err := c.get(ctx, "lookup/"+path+"@"+version, maxAnswer)
+	msg, err := c.get(ctx, "lookup/"+escaped, maxAnswer)
 	if err != nil {
 		return answer{}, err
 	}
