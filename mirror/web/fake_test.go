@@ -18,6 +18,7 @@ import (
 	"modmirror/mirror/base/report/problem"
 	"modmirror/mirror/web/layout"
 	"modmirror/mirror/web/stored/storedtest"
+	"modmirror/mirror/web/usage"
 )
 
 // fake is a Source with data that the test sets.
@@ -100,7 +101,7 @@ var day = time.Date(2026, 11, 26, 12, 0, 0, 0, time.UTC)
 
 // healthy returns a healthy cluster with two zones.
 func healthy(nodes int) Cluster {
-	c := Cluster{ID: "c", Self: "n1", Leader: "n1", Voters: nodes, Alive: nodes, Versions: 12345, Zones: []Zone{{Name: "eu"}, {Name: "us"}}}
+	c := Cluster{Self: "n1", Leader: "n1", Voters: nodes, Alive: nodes, Versions: 12345, Zones: []Zone{{Name: "eu"}, {Name: "us"}}}
 	for i := range nodes {
 		z := &c.Zones[i%2]
 		z.Nodes = append(z.Nodes, Node{ID: fmt.Sprintf("id%d", i), Name: fmt.Sprintf("n%d", i+1), Role: "voter", Self: i == 0, Label: "healthy", Free: 5e9, Total: 2e10})
@@ -111,6 +112,10 @@ func healthy(nodes int) Cluster {
 func newPage(t *testing.T, f *fake, edit ...func(*Config)) *Page {
 	t.Helper()
 	c := Config{Source: f, Modules: f.stored.Modules(), Site: layout.New(layout.Config{Version: "v1.2.3"})}
+	c.Private = func(string) bool { return false }
+	c.HasToken = func(*http.Request) bool { return false }
+	c.GOSUMDB = func(context.Context) string { return "" }
+	c.Usage = func(_ *http.Request, p usage.Period) usage.Figures { return usage.Figures{Period: p} }
 	for _, e := range edit {
 		e(&c)
 	}

@@ -107,7 +107,7 @@ const nasty = `</script><script>alert(1)</script><img src=x onerror=alert(2)>"'`
 // Untrusted names and reasons are escaped, in pages and in events.
 func TestHostileTexts(t *testing.T) {
 	f := newFake()
-	f.show = Cluster{ID: nasty, Self: nasty, Leader: nasty, NotReady: nasty, WriteError: nasty, Voters: 1, Alive: 1, Problems: problem.List{{Cause: nasty}}, Zones: []Zone{{Name: nasty, Complete: day, Nodes: []Node{
+	f.show = Cluster{Self: nasty, Leader: nasty, NotReady: nasty, WriteError: nasty, Voters: 1, Alive: 1, Problems: problem.List{{Cause: nasty}}, Zones: []Zone{{Name: nasty, Complete: day, Nodes: []Node{
 		{ID: nasty, Name: nasty, Version: nasty, Role: nasty, Label: nasty, Detail: nasty, State: layout.Bad, Unreachable: true, Seen: day, Scrubbed: day, Complete: day, RTT: time.Second,
 			Free: 1, Total: 3, Missing: 2, MissingBytes: 3, Lag: 4, Low: true},
 	}}}}

@@ -27,7 +27,6 @@ type Source interface {
 
 // Cluster is the state of the mirror's nodes, as shown on the health page.
 type Cluster struct {
-	ID         string // empty if not known yet
 	Self       string // name of this node
 	Leader     string // name of the leader; empty if there is none
 	Voters     int

@@ -136,7 +136,11 @@ func newPages(t *testing.T) (*stage, http.Handler) {
 	s.stored.Add("golang.org/x/text@v0.3.0", files).Advisories = []stored.Advisory{{Advisory: advisory.Advisory{ID: "GO-2026-1"}, Fixed: "v0.3.2"}}
 	s.stored.Add("golang.org/x/text@v0.3.1-0.20261126170000-0123456789ab", files).Refusal = &artifact.PolicyError{Rule: "deny", Reason: "it is broken"}
 	site, modules := layout.New(layout.Config{Version: "v1.4.2-18-g828a59e"}), s.stored.Modules()
-	p, err := web.New(web.Config{Source: s, Site: site, Modules: modules, Who: who, Usage: exampleFigures})
+	p, err := web.New(web.Config{Source: s, Site: site, Modules: modules, Who: who, Usage: exampleFigures,
+		Private:  func(string) bool { return false },
+		HasToken: func(*http.Request) bool { return false },
+		GOSUMDB:  func(context.Context) string { return "" },
+	})
 	if err != nil {
 		t.Fatal(err)
 	}

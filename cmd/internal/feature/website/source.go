@@ -35,7 +35,6 @@ func (s Source) Cluster(ctx context.Context) web.Cluster {
 	view.Found = withoutPrivateSources(view.Found)
 	q := view.Quorum()
 	c := web.Cluster{
-		ID:       view.Cluster,
 		Self:     view.NameOf(view.From),
 		Voters:   q.Voters,
 		Alive:    q.Alive,

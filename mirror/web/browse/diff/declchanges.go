@@ -1,6 +1,7 @@
 package diff
 
 import (
+	"cmp"
 	"context"
 	"go/doc"
 	"go/token"
@@ -102,12 +103,7 @@ func compareNode(from, to *pkgDecls, n node) []change {
 }
 
 // decl returns the new declaration, or the old one if it was removed.
-func (c change) decl() *decl {
-	if c.to == nil {
-		return c.from
-	}
-	return c.to
-}
+func (c change) decl() *decl { return cmp.Or(c.to, c.from) }
 
 // compareVariants returns at most one change for each name.
 func compareVariants(from, to []*decl) (changes []change) {
