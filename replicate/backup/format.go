@@ -129,9 +129,6 @@ func tilePrefix(database string) string {
 // that is not empty.
 var ErrUsage = errors.New("other arguments are needed")
 
-type usage struct{ text string }
-
-func (u usage) Error() string        { return u.text }
-func (u usage) Is(target error) bool { return target == ErrUsage }
-
-func usageError(format string, args ...any) error { return usage{fmt.Sprintf(format, args...)} }
+func usageError(format string, args ...any) error {
+	return artifact.WithText(ErrUsage, fmt.Sprintf(format, args...))
+}

@@ -64,16 +64,6 @@ func (d *damageLog) err() error {
 	return d.firstErr
 }
 
-// quotedError wraps an error and escapes the unprintable characters in its message.
-type quotedError struct {
-	error
-	text string
-}
-
-func (e quotedError) Error() string { return e.text }
-
-func (e quotedError) Unwrap() error { return e.error }
-
 // Printable escapes unprintable characters in the text of err, which may quote a damaged row.
 func Printable(err error) error {
 	text := err.Error()
@@ -81,5 +71,5 @@ func Printable(err error) error {
 		return err
 	}
 	q := strconv.Quote(text)
-	return quotedError{error: err, text: strings.ReplaceAll(q[1:len(q)-1], `\"`, `"`)}
+	return artifact.WithText(err, strings.ReplaceAll(q[1:len(q)-1], `\"`, `"`))
 }

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/codec"
 )
 
@@ -48,16 +49,11 @@ const (
 // These errors, like [ErrTooOld], mean that the cluster permanently rejects a node. Each matches
 // [ErrInvalid].
 var (
-	ErrRemoved   error = admissionError("the node was removed from the cluster")
-	ErrClone     error = admissionError("the data directory is a copy or an old image of one that started later")
-	ErrNameTaken error = admissionError("the name belongs to another data directory")
+	ErrRemoved = artifact.WithText(ErrInvalid, "the node was removed from the cluster")
+	ErrClone   = artifact.WithText(ErrInvalid,
+		"the data directory is a copy or an old image of one that started later")
+	ErrNameTaken = artifact.WithText(ErrInvalid, "the name belongs to another data directory")
 )
-
-// admissionError is an error that matches [ErrInvalid] without including that error's message.
-type admissionError string
-
-func (e admissionError) Error() string { return string(e) }
-func (e admissionError) Unwrap() error { return ErrInvalid }
 
 // Rows of the node table in bucketConfig:
 //
