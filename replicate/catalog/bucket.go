@@ -161,12 +161,7 @@ func (c BucketCommand) apply(tx Tx) (Result, error) {
 // UnconfirmBlobs adds changes to [BucketProgress.Missing] in the catalog at path, which a restore is
 // about to install. Blobs that were erased after the restore point would otherwise look lost.
 func UnconfirmBlobs(path string, seqs []int64) error {
-	c := New(path, nil)
-	if err := c.Open(openReadWrite); err != nil {
-		return err
-	}
-
-	err := c.Update(func(tx Tx) error {
+	return updateFile(path, func(tx Tx) error {
 		progress, err := tx.bucketProgress()
 		if err != nil || progress.Address == "" {
 			return err
@@ -174,7 +169,6 @@ func UnconfirmBlobs(path string, seqs []int64) error {
 		progress.updateMissing(seqs, nil)
 		return tx.bucket(bucketConfig).Put(keyBucket, progress.encode())
 	})
-	return errors.Join(err, c.Close())
 }
 
 // updateMissing removes the seqs in found from p.Missing, and then adds the seqs in missing. It

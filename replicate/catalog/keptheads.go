@@ -21,12 +21,7 @@ func (tx Tx) HeadToKeep(db string) (KeptHead, error) {
 // AddHead adds a tree head to the restored catalog at path, before [Refound]. It checks the head's
 // signature and proof as a running node does.
 func AddHead(path string, head KeptHead) error {
-	c := New(path, nil)
-	if err := c.Open(openReadWrite); err != nil {
-		return err
-	}
-
-	err := c.Update(func(tx Tx) error {
+	return updateFile(path, func(tx Tx) error {
 		// With the backup's clock, the later records would look older than they are, and could pass
 		// a cooldown too early.
 		now, err := tx.clock()
@@ -40,5 +35,4 @@ func AddHead(path string, head KeptHead) error {
 		result, err := tx.checksums().applyHead(head.HeadCommand)
 		return errors.Join(err, result.Err)
 	})
-	return errors.Join(err, c.Close())
 }

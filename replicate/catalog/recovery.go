@@ -170,12 +170,7 @@ func soleVoter(id, address string) []byte {
 // Refound rewrites the restored catalog at path so that it belongs to a new cluster, whose only
 // member is node. It returns the index and term of the last applied Raft entry.
 func Refound(path, node, cluster string, audit []Audit) (index, term uint64, err error) {
-	c := New(path, nil)
-	if err := c.Open(openReadWrite); err != nil {
-		return 0, 0, err
-	}
-
-	err = c.Update(func(tx Tx) error {
+	err = updateFile(path, func(tx Tx) error {
 		index, term = tx.Applied()
 		if index == 0 {
 			return fmt.Errorf("nothing was ever committed to this catalog: %w", artifact.ErrVerification)
@@ -217,7 +212,7 @@ func Refound(path, node, cluster string, audit []Audit) (index, term uint64, err
 		}
 		return nil
 	})
-	return index, term, errors.Join(err, c.Close())
+	return index, term, err
 }
 
 // deleteAll deletes the rows of b whose keys begin with prefix.

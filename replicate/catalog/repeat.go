@@ -38,18 +38,21 @@ func Repeat(path string, commands []Command, now, policyTime time.Time) error {
 
 // updateRestored changes the restored catalog at path, at the feature level of the new cluster.
 func updateRestored(path string, change func(Tx) error) error {
-	c := New(path, nil)
-	if err := c.Open(openReadWrite); err != nil {
-		return err
-	}
-
-	err := c.Update(func(tx Tx) error {
+	return updateFile(path, func(tx Tx) error {
 		if err := tx.setSuccessorLevel(); err != nil {
 			return err
 		}
 		return change(tx)
 	})
-	return errors.Join(err, c.Close())
+}
+
+// updateFile opens the catalog at path, changes it in one transaction, and closes it.
+func updateFile(path string, change func(Tx) error) error {
+	c := New(path, nil)
+	if err := c.Open(openReadWrite); err != nil {
+		return err
+	}
+	return errors.Join(c.Update(change), c.Close())
 }
 
 // IsMoot reports whether a repeated command was refused only because it has nothing to change, such
