@@ -181,10 +181,20 @@ func (c *Reader) versions(ctx context.Context, path string, limit int,
 func (c *Reader) Manifests(ctx context.Context) iter.Seq2[artifact.Manifest, error] {
 	return func(yield func(artifact.Manifest, error) bool) {
 		var after []byte
-		for {
+		for more := true; more; {
 			page := make([]artifact.Manifest, 0, rowsPerPage)
 			err := c.Read(ctx, func(tx Tx) (err error) {
-				after, err = tx.fillManifestPage(&page, after, c.accepted)
+				foreign := tx.Foreign(c.accepted)
+				after, more, err = tx.scan(bucketManifests, after, rowsPerPage, func(k, v []byte) error {
+					row, err := parseManifestRow(v)
+					if err != nil {
+						return damaged(err, "catalog row %q", k)
+					}
+					if foreign[row.Record.Database] == "" {
+						page = append(page, row.Manifest)
+					}
+					return nil
+				})
 				return err
 			})
 
@@ -195,9 +205,6 @@ func (c *Reader) Manifests(ctx context.Context) iter.Seq2[artifact.Manifest, err
 			}
 			if err != nil {
 				yield(artifact.Manifest{}, err)
-				return
-			}
-			if len(page) < rowsPerPage {
 				return
 			}
 		}
@@ -215,31 +222,6 @@ func (c *Reader) ManifestsAfter(ctx context.Context, after module.Version) iter.
 		}
 		return row.Manifest, tx.get(bucketRemovals, k) == nil && tx.Accepts(c.accepted, row.Record.Database) == nil, nil
 	})
-}
-
-// fillManifestPage appends the manifests that follow the given key to *page, until the page has
-// rowsPerPage elements. It skips manifests from checksum databases that are not accepted, and
-// returns the last key that it visited.
-func (tx Tx) fillManifestPage(page *[]artifact.Manifest, after []byte, accepted Databases) (last []byte, err error) {
-	foreign := tx.Foreign(accepted)
-	cur := tx.bucket(bucketManifests).Cursor()
-	k, v := cur.Seek(after)
-	if after != nil && bytes.Equal(k, after) {
-		k, v = cur.Next()
-	}
-
-	last = after
-	for ; k != nil && len(*page) < rowsPerPage; k, v = cur.Next() {
-		row, err := parseManifestRow(v)
-		if err != nil {
-			return last, damaged(err, "catalog row %q", k)
-		}
-		last = bytes.Clone(k)
-		if foreign[row.Record.Database] == "" {
-			*page = append(*page, row.Manifest)
-		}
-	}
-	return last, nil
 }
 
 // MaxModules is the maximum number of paths returned by one call to [Reader.Modules].
