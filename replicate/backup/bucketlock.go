@@ -9,6 +9,7 @@ import (
 	"path"
 	"regexp"
 	"strings"
+	"sync"
 	"time"
 
 	"modmirror/mirror/base/task"
@@ -48,11 +49,8 @@ func withLock(ctx context.Context, s bucket.Store, work func(context.Context, *b
 	}
 
 	lockCtx, cancel := context.WithCancelCause(ctx)
-	ended := make(chan struct{})
-	go func() {
-		defer close(ended)
-		l.renew(lockCtx, cancel)
-	}()
+	var renewal sync.WaitGroup
+	renewal.Go(func() { l.renew(lockCtx, cancel) })
 
 	err = work(lockCtx, l)
 	if err != nil && lockCtx.Err() != nil {
@@ -60,7 +58,7 @@ func withLock(ctx context.Context, s bucket.Store, work func(context.Context, *b
 	}
 
 	cancel(nil)
-	<-ended
+	renewal.Wait()
 	return err
 }
 

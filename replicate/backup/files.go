@@ -8,6 +8,7 @@ import (
 	"io"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/bounded"
 	"modmirror/mirror/store/bucket"
 )
 
@@ -36,12 +37,7 @@ type files interface {
 // readAll reads at most limit+1 bytes of a file. The extra byte lets the caller detect a file that
 // exceeds the limit.
 func readAll(ctx context.Context, d files, name string, limit int64) ([]byte, error) {
-	f, err := d.open(ctx, name)
-	if err != nil {
-		return nil, err
-	}
-	defer f.Close()
-	return io.ReadAll(io.LimitReader(f, limit+1))
+	return bounded.ReadStart(func() (io.ReadCloser, error) { return d.open(ctx, name) }, limit+1)
 }
 
 // checkSum verifies a file's size and SHA-256. On a mismatch, the error matches
