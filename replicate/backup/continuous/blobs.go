@@ -240,11 +240,12 @@ func (u *blobUploader) uploadChange(ctx context.Context, seq int64) error {
 // uploadBlob ensures that one blob is in the bucket. lastErr is the result of the previous attempt.
 func (u *blobUploader) uploadBlob(ctx context.Context, m artifact.Manifest, kind artifact.Kind, lastErr error) error {
 	c, ref := u.w.config, m.Ref(kind)
+	name := bucket.BlobName(ref.Digest)
 	// The blob may already have been uploaded by an earlier leader or cluster, or for another
 	// change. Upload it only if the object is missing, damaged, unreadable or archived.
-	err := Verify(ctx, c.Bucket, ref)
+	err := verify(ctx, c.Bucket, name, ref)
 	if err == nil {
-		err = checkTier(ctx, c.Bucket, bucket.BlobName(ref.Digest))
+		err = checkTier(ctx, c.Bucket, name)
 	}
 	if err == nil {
 		return nil
@@ -265,7 +266,7 @@ func (u *blobUploader) uploadBlob(ctx context.Context, m artifact.Manifest, kind
 	}
 	defer f.Close()
 
-	err = Upload(ctx, c.Bucket, ref, f)
+	err = upload(ctx, c.Bucket, name, ref, f)
 	if errors.Is(err, artifact.ErrDamaged) {
 		// The corruption may have come from our own disk, so have the store verify its copy again.
 		c.Blobs.ForgetVerified(ref.Digest)

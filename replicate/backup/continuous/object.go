@@ -12,18 +12,6 @@ import (
 	"modmirror/mirror/store/bucket"
 )
 
-// Verify downloads a blob and checks its digest. The error matches [io/fs.ErrNotExist] if the blob
-// is missing, and [artifact.ErrDamaged] if its content is wrong.
-func Verify(ctx context.Context, store bucket.Store, ref artifact.Ref) error {
-	return verify(ctx, store, bucket.BlobName(ref.Digest), ref)
-}
-
-// Upload stores the contents of r in the bucket as the blob identified by ref, and then calls
-// [Verify].
-func Upload(ctx context.Context, store bucket.Store, ref artifact.Ref, r io.Reader) error {
-	return upload(ctx, store, bucket.BlobName(ref.Digest), ref, r)
-}
-
 // IsReachable reports whether the bucket is reachable. After a failed request, callers use it to
 // distinguish a problem with one object from an outage.
 func IsReachable(ctx context.Context, store bucket.Store) bool {
@@ -54,6 +42,8 @@ func checkTier(ctx context.Context, store bucket.Store, name string) error {
 	return nil
 }
 
+// verify downloads an object and checks its digest. The error matches [fs.ErrNotExist] if the object
+// is missing, and [artifact.ErrDamaged] if its content is wrong.
 func verify(ctx context.Context, store bucket.Store, name string, ref artifact.Ref) error {
 	r, _, err := store.Get(ctx, name)
 	if err != nil {
@@ -71,6 +61,7 @@ func verify(ctx context.Context, store bucket.Store, name string, ref artifact.R
 	return nil
 }
 
+// upload stores the contents of r in the bucket, and then calls [verify].
 func upload(ctx context.Context, store bucket.Store, name string, ref artifact.Ref, r io.Reader) error {
 	if err := store.Put(ctx, name, r, ref.Size); err != nil {
 		return err
