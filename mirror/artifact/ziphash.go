@@ -21,9 +21,7 @@ type hasher struct {
 	files []*zip.File
 	sums  [][sha256.Size]byte // the SHA-256 of each file
 
-	next     atomic.Int64 // the number of files that workers have taken
-	mu       sync.Mutex
-	firstErr error // the first error of a worker; guarded by mu
+	next atomic.Int64 // the number of files that workers have taken
 }
 
 // workerBytes is the amount of uncompressed data per additional hashing goroutine.
@@ -41,13 +39,11 @@ func (h *hasher) run(ctx context.Context, unpackedSize int64) error {
 		return cmp.Compare(h.files[b].UncompressedSize64, h.files[a].UncompressedSize64)
 	})
 
+	var firstErr error
+	var failed sync.Once
 	work := func() {
 		if _, err := catchPanic(func() (any, error) { return nil, h.work(ctx, order) }); err != nil {
-			h.mu.Lock()
-			defer h.mu.Unlock()
-			if h.firstErr == nil {
-				h.firstErr = err
-			}
+			failed.Do(func() { firstErr = err })
 			cancel()
 		}
 	}
@@ -60,7 +56,7 @@ func (h *hasher) run(ctx context.Context, unpackedSize int64) error {
 	work()
 	wg.Wait()
 
-	return h.firstErr
+	return firstErr
 }
 
 // work hashes files in the given order until none is left. All workers share the same list.
