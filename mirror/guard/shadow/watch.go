@@ -14,20 +14,11 @@ const minRecountInterval = time.Second
 
 // Undecided returns the number of public versions that are stored under a private module path and
 // await an operator's decision, as of the last call to [Finder.Count].
-func (f *Finder) Undecided() int {
-	if f == nil {
-		return 0
-	}
-	return int(f.undecided.Load())
-}
+func (f *Finder) Undecided() int { return int(f.undecided.Load()) }
 
 // Watch keeps [Finder.Undecided] up to date until ctx is done. It recounts whenever the catalog or
 // the private module configuration changes, and logs an error if the count increases.
 func (f *Finder) Watch(ctx context.Context, log *slog.Logger) {
-	if f == nil {
-		return
-	}
-
 	for {
 		configChanged := f.private.Changed()
 		catalogChanged := f.catalog.Wake()
@@ -58,10 +49,6 @@ func (f *Finder) Watch(ctx context.Context, log *slog.Logger) {
 // Count recomputes the number that [Finder.Undecided] returns. On error, the previous number is
 // kept.
 func (f *Finder) Count(ctx context.Context) error {
-	if f == nil {
-		return nil
-	}
-
 	f.countMu.Lock()
 	defer f.countMu.Unlock()
 
