@@ -120,7 +120,7 @@ func OpenReadOnly(dir string) (*Store, error) {
 	}
 
 	s := newStore(dir, root, disk.New(root))
-	_ = s.latch.Fail(fmt.Errorf("the store %s is %w: %w", dir, errReadOnly, artifact.ErrUnavailable))
+	_ = s.latch.Fail(fmt.Errorf("the store %s is open for reading only: %w", dir, artifact.ErrUnavailable))
 	return s, nil
 }
 
@@ -218,10 +218,6 @@ func (s *Store) Close() error {
 	}
 	return err
 }
-
-// errReadOnly is the reason why a store from OpenReadOnly refuses writes. It does not indicate a
-// disk failure.
-var errReadOnly = errors.New("open for reading only")
 
 // Create returns a new [Draft]: a temporary file of at most limit bytes, which becomes a blob if it
 // is committed.
