@@ -20,6 +20,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/artifact/toolchain"
+	"modmirror/mirror/base/bounded"
 	"modmirror/mirror/base/lru"
 	"modmirror/mirror/base/task"
 )
@@ -82,11 +83,11 @@ func Open(ctx context.Context, t toolchain.Toolchain, module io.ReaderAt, zip ar
 	}
 
 	// Without compression, the size does not depend on the contents, so a dry run finds it.
-	var total counter
+	total := bounded.Counter{To: io.Discard}
 	if err := a.write(&total, writeZeros); err != nil {
 		return nil, err
 	}
-	a.Size = int64(total)
+	a.Size = total.Bytes
 
 	const noCost, noExpiry = 0, 0
 	layouts.Put(zip.Digest, weak.Make(a.layout), noCost, noExpiry)
@@ -229,12 +230,4 @@ func writeZeros(w io.Writer, e entry) (err error) {
 		_, err = w.Write(zeros[:min(left, bufferSize)])
 	}
 	return err
-}
-
-// counter is a writer that counts bytes.
-type counter int64
-
-func (c *counter) Write(p []byte) (int, error) {
-	*c += counter(len(p))
-	return len(p), nil
 }

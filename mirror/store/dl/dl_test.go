@@ -17,6 +17,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/artifact/toolchain"
+	"modmirror/mirror/base/bounded"
 )
 
 // archiveOf returns an archive, and the module zip behind it. Each file repeats its name n times.
@@ -80,9 +81,9 @@ func TestDamageTruncatesTheArchive(t *testing.T) {
 	a, module := archiveOf(t, "linux-amd64", zip.Store, 100_000, "bin/go")
 	module[len(module)/2] ^= 1
 
-	var sent counter
-	if err := a.Send(&sent); !errors.Is(err, artifact.ErrDamaged) || int64(sent) >= a.Size {
-		t.Errorf("Send wrote %d of %d bytes, %v; want fewer, and ErrDamaged", sent, a.Size, err)
+	sent := bounded.Counter{To: io.Discard}
+	if err := a.Send(&sent); !errors.Is(err, artifact.ErrDamaged) || sent.Bytes >= a.Size {
+		t.Errorf("Send wrote %d of %d bytes, %v; want fewer, and ErrDamaged", sent.Bytes, a.Size, err)
 	}
 }
 

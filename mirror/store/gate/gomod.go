@@ -12,6 +12,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/bounded"
 )
 
 // Errors of [CompareMod].
@@ -57,13 +58,7 @@ func readModInZip(f io.ReaderAt, size int64, mv module.Version, limit int64) (mo
 		return generatedMod(mv), false, nil
 	}
 
-	r, err := z.File[i].Open()
-	if err != nil {
-		return nil, true, err
-	}
-	defer r.Close()
-
-	mod, err = io.ReadAll(io.LimitReader(r, limit))
+	mod, err = bounded.ReadStart(z.File[i].Open, limit)
 	return mod, true, err
 }
 
