@@ -87,7 +87,7 @@ func (sy *Syncer) checkChange(ctx context.Context, c artifact.Change) error {
 		case c.Seq < sy.puller.scanPosition() && sy.isNewLoss(ref):
 			// The puller has already handled this change, so the blob was stored once and has since
 			// disappeared.
-			err = sy.recordLossAt(ctx, c, k, ref, ByScrub)
+			err = sy.recordLossAt(ctx, c, k, ref)
 		default:
 			continue
 		}
@@ -193,10 +193,9 @@ func (sy *Syncer) recordLoss(d artifact.Digest, l *loss) {
 	sy.losses.queueLocate(d)
 }
 
-// recordLossAt is like [Syncer.recordLoss], for a caller that already knows which catalog change
+// recordLossAt is like [Syncer.recordLoss], for the scrub, which already knows which catalog change
 // refers to the blob. It blocks until the puller has accepted the repair.
-func (sy *Syncer) recordLossAt(ctx context.Context, c artifact.Change, k artifact.Kind, ref artifact.Ref,
-	by Finder) error {
+func (sy *Syncer) recordLossAt(ctx context.Context, c artifact.Change, k artifact.Kind, ref artifact.Ref) error {
 	for sy.puller.isFull() {
 		if !task.Sleep(ctx, scanRetry) {
 			return context.Cause(ctx)
@@ -206,7 +205,7 @@ func (sy *Syncer) recordLossAt(ctx context.Context, c artifact.Change, k artifac
 	why := fmt.Sprintf("%s %s is published, but its blob is missing on this node", c.Manifest.Module, k)
 	l := &loss{
 		damage: store.Missing,
-		by:     by,
+		by:     ByScrub,
 		reason: why,
 		module: c.Manifest.Module,
 		kind:   k,

@@ -107,10 +107,6 @@ var errRoundChanged = errors.New("another scrub goes first")
 
 // Run scrubs until ctx is done, and then returns promptly even if the disk hangs. Call it once.
 func (s *Scrubber) Run(ctx context.Context) error {
-	if s.config.Changes == nil {
-		return errors.New("scrub: there is no catalog to read")
-	}
-
 	s.load(time.Now())
 	for ctx.Err() == nil {
 		r, part, wait := s.nextPart(time.Now())

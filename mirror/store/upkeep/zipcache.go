@@ -7,7 +7,6 @@ import (
 	"io/fs"
 	"log/slog"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -246,7 +245,7 @@ func (c *ZipCache) evictAll(ctx context.Context, victims []zipSnapshot) (kept in
 		return 0, err
 	}
 
-	var mu sync.Mutex // guards kept
+	var unconfirmed atomic.Int64
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(maxConcurrentEvictions)
 	for _, z := range victims {
@@ -261,9 +260,7 @@ func (c *ZipCache) evictAll(ctx context.Context, victims []zipSnapshot) (kept in
 				z.retryAt = time.Now().Add(cacheRecheck)
 			}
 			if errors.Is(err, fs.ErrNotExist) || errors.Is(err, artifact.ErrVerification) {
-				mu.Lock()
-				defer mu.Unlock()
-				kept++
+				unconfirmed.Add(1)
 				return nil
 			}
 			return err
@@ -271,7 +268,7 @@ func (c *ZipCache) evictAll(ctx context.Context, victims []zipSnapshot) (kept in
 	}
 
 	err = g.Wait()
-	return kept, err
+	return int(unconfirmed.Load()), err
 }
 
 // evict deletes a zip after verifying the origin's copy, unless the zip is protected by
