@@ -26,7 +26,7 @@ func (s *giteaSite) testLFS(t *testing.T) {
 	s.author.mustRun(lfsFiles)
 	s.release(payroll)
 	withContent := sum(s.author, direct)
-	withPointers := sum(s.author, direct+" GIT_CONFIG_GLOBAL=/dev/null") // as without git-lfs
+	withPointers := sum(s.author, direct+" GIT_CONFIG_GLOBAL=/dev/null GIT_CONFIG_NOSYSTEM=1") // as without git-lfs
 	if withContent == withPointers {
 		t.Fatal("git-lfs changes nothing")
 	}
