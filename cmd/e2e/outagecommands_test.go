@@ -6,15 +6,19 @@ import (
 	"flag"
 	"fmt"
 	"math/rand/v2"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"modmirror/cmd/e2e/harness"
 	"modmirror/mirror/base/retry"
+	"modmirror/mirror/mirrortest/poll"
 	"modmirror/mirror/upstream/git/gittest"
 )
 
@@ -51,6 +55,7 @@ func TestCommandsRepeatInOutage(t *testing.T) {
 				}
 			}
 
+			w.waitUpdatesStored(worked)
 			w.restartWithoutSources()
 			for _, c := range worked {
 				t.Log("go", c.args)
@@ -108,6 +113,23 @@ func newOutageWorld(t *testing.T, seed uint64) *outageWorld {
 	w.StartNodes()
 	w.WaitVoters(len(w.Nodes))
 	return w
+}
+
+// shownUpdate matches a module and its update in the output of "go list -m -u".
+var shownUpdate = regexp.MustCompile(`(\S+) v\S+ (?:\(retracted\) )?\[(v\S+)\]`)
+
+// waitUpdatesStored waits until the first node has the go.mod of each update that was shown. It stores
+// them in the background, one in ten seconds, and an outage hides those that are still waiting.
+func (w *outageWorld) waitUpdatesStored(commands []outageCommand) {
+	for _, c := range commands {
+		for _, update := range shownUpdate.FindAllStringSubmatch(c.want, -1) {
+			path := fmt.Sprintf("/cached-only/%s/@v/%s.mod", update[1], update[2])
+			poll.WaitWithin(w.T, 5*time.Minute, path, func() bool {
+				status, _ := w.Site.Get(w.Nodes[0].Process, path)
+				return status == http.StatusOK
+			})
+		}
+	}
 }
 
 func (w *outageWorld) restartWithoutSources() {
