@@ -4,7 +4,7 @@
 #	docker build -f deploy/Dockerfile -t modmirror:minimal --target minimal .
 #
 # BASE is Debian or Ubuntu, or any image that has sh, git, ssh and root certificates.
-ARG GO_IMAGE=golang:1.27.3
+ARG GO_IMAGE=golang:1.27.5
 ARG BASE=debian:bookworm-slim
 
 # "make image" replaces this stage, up to the next blank line, with the binary that it has built.

@@ -15,7 +15,7 @@ import (
 func TestEncryptedBackup(t *testing.T) {
 	t.Parallel()
 	s, ms := stockedSite(t, rand.New(rand.NewPCG(15, 2)), 5)
-	id, err := age.GenerateX25519Identity()
+	id, err := age.GenerateX25519Identity() //lint:ignore SA1019 operators have such keys
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -56,7 +56,7 @@ func TestBackupIsCurrentOrRefused(t *testing.T) {
 
 	lead.Kill()
 	followers[1].Kill()
-	id, err := age.GenerateX25519Identity()
+	id, err := age.GenerateHybridIdentity()
 	if err != nil {
 		t.Fatal(err)
 	}

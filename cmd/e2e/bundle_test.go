@@ -316,7 +316,7 @@ func TestBundleContradictsPrivateLog(t *testing.T) {
 func TestSplitAndEncryptedBundle(t *testing.T) {
 	t.Parallel()
 	g := newAirGap(t)
-	identity, err := age.GenerateX25519Identity()
+	identity, err := age.GenerateHybridIdentity()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -178,7 +178,7 @@ func TestImportOfURLAndBackup(t *testing.T) {
 	for _, to := range []string{"backup", "backup.tar"} {
 		s.WantExit(s.Command(s.Bin, "backup", to, "--data-dir", s.Data), 0)
 	}
-	id, err := age.GenerateX25519Identity()
+	id, err := age.GenerateHybridIdentity()
 	if err != nil {
 		t.Fatal(err)
 	}

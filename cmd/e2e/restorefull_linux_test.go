@@ -68,7 +68,7 @@ func TestEncryptedBackupFillsTheDisk(t *testing.T) {
 	t.Parallel()
 	r := rand.New(rand.NewPCG(53, 54))
 	s, ms := stockedSite(t, r, 5)
-	id, err := age.GenerateX25519Identity()
+	id, err := age.GenerateHybridIdentity()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -33,7 +33,7 @@ func TestBundlesOfRelease(t *testing.T) {
 }
 
 func recordBundles(s *storedSite) {
-	identity, err := age.GenerateX25519Identity()
+	identity, err := age.GenerateX25519Identity() //lint:ignore SA1019 operators have such keys
 	s.must(err)
 	s.Write("identity", identity.String())
 

@@ -1,3 +1,7 @@
+// On Windows and macOS, SSL_CERT_FILE is often set for other programs. It must not hide a company's
+// CA in the system's certificate store.
+//go:debug x509sslcertoverrideplatform=0
+
 // Command modmirror runs a Go module mirror. It is a GOPROXY that verifies every file against the
 // checksum database before storing it, and a proxy of that database.
 //

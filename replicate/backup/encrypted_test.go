@@ -22,7 +22,7 @@ import (
 // keys generates a key pair, and returns the public key and the file with the private key.
 func keys(t *testing.T) (public, file string) {
 	t.Helper()
-	id, err := age.GenerateX25519Identity()
+	id, err := age.GenerateX25519Identity() //lint:ignore SA1019 operators have such keys
 	if err != nil {
 		t.Fatal(err)
 	}

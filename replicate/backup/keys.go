@@ -70,9 +70,9 @@ func (r *Recipients) Encrypt(w io.Writer) (io.WriteCloser, error) { return age.E
 
 func parseRecipient(line string) (age.Recipient, error) {
 	if strings.HasPrefix(line, "ssh-") {
-		return agessh.ParseRecipient(line)
+		return agessh.ParseRecipient(line) //lint:ignore SA1019 operators have keys that are not post-quantum
 	}
-	keys, err := age.ParseRecipients(strings.NewReader(line))
+	keys, err := age.ParseRecipients(strings.NewReader(line)) //lint:ignore SA1019 its successor refuses X25519 keys
 	if err != nil {
 		return nil, err
 	}

@@ -20,7 +20,7 @@ func TestEncryptedBackup(t *testing.T) {
 	all, p := s.addPublic(5), s.Start()
 	s.serves(p, all...)
 	const second = "s3://" + bucketName + "/copy"
-	key := must(age.GenerateX25519Identity())
+	key := must(age.GenerateHybridIdentity())
 	identity := s.Write("identity", key.String()+"\n")
 	s.does("backup", second, "--data-dir", s.Data, "--recipient", key.Recipient().String())
 	store := s.server.open(second, s3.Config{})

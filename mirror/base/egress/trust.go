@@ -13,7 +13,7 @@ func CertificateAdvice(err error) string {
 		return "check this machine's clock and the host name; if both are correct, the server needs a new certificate"
 	}
 
-	// Go ignores SSL_CERT_FILE on Windows and macOS.
+	// The binary ignores SSL_CERT_FILE on Windows and macOS.
 	switch runtime.GOOS {
 	case "windows":
 		return `import the CA certificate into "Trusted Root Certification Authorities" in the Windows certificate store`

@@ -45,6 +45,18 @@ func TestRefusedWhenTypedAndLoadedWhenStored(t *testing.T) {
 	}
 }
 
+// YAML parsers differ in these cases. A node that cannot read the stored policy serves nothing, so
+// this release must accept exactly the syntax that the last one does.
+func TestYAMLSyntaxIsThatOfTheLastRelease(t *testing.T) {
+	mustLoad(t, "rules:\n- deny: a.io\n  reason: \"old\"# a comment without a space before it\n")
+
+	for _, rule := range []string{"{deny: a.io, reason: is it safe?}", `{deny: a.io, reason: "a\/b"}`} {
+		if p, err := Parse([]byte("rules:\n- " + rule)); err == nil {
+			t.Errorf("%s is stored as %q, which the last release cannot read", rule, p.Text)
+		}
+	}
+}
+
 const waiver = "module: a.io, owner: o, reason: r, until: 2030-01-31, "
 
 func TestNewFormsAreStoredAsEveryReleaseReadsThem(t *testing.T) {

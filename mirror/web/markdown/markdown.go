@@ -14,10 +14,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/yuin/goldmark"
-	"github.com/yuin/goldmark/extension"
-	"github.com/yuin/goldmark/parser"
-	"github.com/yuin/goldmark/renderer/html"
+	"github.com/yuin/goldmark/v2/extension"
+	"github.com/yuin/goldmark/v2/parser"
+	"github.com/yuin/goldmark/v2/renderer/html"
 )
 
 // Options controls how a document is embedded in the surrounding page.
@@ -57,11 +56,15 @@ const (
 	maxTime    = 2 * time.Second
 )
 
-var converter = sync.OnceValue(func() goldmark.Markdown {
-	return goldmark.New(
-		goldmark.WithExtensions(extension.Linkify, extension.Strikethrough, extension.TaskList,
-			extension.NewTable(extension.WithTableCellAlignMethod(extension.TableCellAlignAttribute))),
-		goldmark.WithRendererOptions(html.WithUnsafe()))
+var markdownParser = sync.OnceValue(func() parser.Parser {
+	return parser.New(parser.WithExtensions(extension.NewLinkifyParser(), extension.NewStrikethroughParser(),
+		extension.NewTaskListItemParser(), extension.NewTableParser()))
+})
+
+var htmlRenderer = sync.OnceValue(func() html.Renderer {
+	return html.New(html.WithUnsafe(), html.WithExtensions(extension.NewStrikethroughHTMLRenderer(),
+		extension.NewTaskListItemHTMLRenderer(),
+		extension.NewTableHTMLRenderer(extension.WithTableCellAlignMethod(extension.TableCellAlignAttribute))))
 })
 
 // Render converts Markdown to sanitized HTML. The input should not exceed a few hundred kilobytes.
@@ -135,7 +138,8 @@ func convert(text string) (raw string, ok bool) {
 
 	var out limitedBuffer
 	ctx := limitedContext{parser.NewContext(), time.Now().Add(maxTime)}
-	err := converter().Convert([]byte(text), &out, parser.WithContext(ctx))
+	source := []byte(text)
+	err := htmlRenderer().Render(&out, source, markdownParser().Parse(source, parser.WithContext(ctx)))
 	return out.buffer.String(), err == nil
 }
 
