@@ -109,18 +109,12 @@ FUZZTIME = 2s
 
 # To make an input shorter takes a minute by default, in which nothing else is tried: all of the time, of targets whose
 # coverage differs from run to run.
-# Up to Go 1.26 a target can fail with nothing but "context deadline exceeded" when its time is over (go.dev/issue/75804):
-# that, and nothing else, is tried once more.
 fuzz: ## run each fuzz target for FUZZTIME; commit a failing input in testdata/fuzz with its fix
 	@mkdir -p bin/fuzz; for dir in $(sort $(dir $(shell grep -rl --include='*_test.go' '^func Fuzz' .))); do \
 		go test -vet=off -c -fuzz . -o bin/fuzz/test $$dir || exit 1; \
 		for target in $$(sed -n 's/^func \(Fuzz[A-Za-z0-9]*\)(.*/\1/p' $$dir/*_test.go); do \
 			run="$(CURDIR)/bin/fuzz/test -test.run ^$$ -test.fuzz ^$$target$$ -test.fuzztime $(FUZZTIME) -test.fuzzminimizetime 10x -test.fuzzcachedir $$(go env GOCACHE)/fuzz/modmirror/$$dir"; \
-			out=$$(cd $$dir && $$run 2>&1) || case "$$out" in \
-				*"Failing input written"*) echo "$$out"; exit 1 ;; \
-				*"context deadline exceeded"*) out=$$(cd $$dir && $$run 2>&1) || { echo "$$out"; exit 1; } ;; \
-				*) echo "$$out"; exit 1 ;; \
-			esac; \
+			out=$$(cd $$dir && $$run 2>&1) || { echo "$$out"; exit 1; }; \
 			echo "$$target $$(echo "$$out" | sed -n 's/^fuzz: elapsed: \([^,]*, execs: [0-9]*\).*new interesting: .*(total: \([0-9]*\)).*/\1, corpus: \2/p' | tail -1)"; \
 		done; \
 	done

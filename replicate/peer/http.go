@@ -96,9 +96,6 @@ func (l *Link) serve(w http.ResponseWriter, r *http.Request) {
 	}
 	defer l.inFlight.Add(-1)
 
-	// Go 1.26 must find its own body in the original request. Otherwise it reads another 256 KiB of each
-	// upload that a handler abandons, which wastes a slow link.
-	r = r.WithContext(r.Context())
 	rc := http.NewResponseController(w)
 	body := &watchedBody{ReadCloser: r.Body, rc: rc, meter: stall.Meter{Silence: stallTimeout}}
 	r.Body = body

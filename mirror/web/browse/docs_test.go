@@ -149,7 +149,7 @@ func TestHostileSource(t *testing.T) {
 		"many tokens":      {"package m; var " + many("A,", maxTokens/2) + "A int", "too large"},
 		"many lines":       {"package m" + many("\n", maxLines+1), "too large"},
 		"embedded types":   {"package m\n" + diamonds, "embed each other"},
-		"a generic method": {"package m\ntype T int\nfunc (T) Map[U any](u U) {}\n", `"T.Map"|Map[U any](u U)`},
+		"a generic method": {"package m\ntype T int\nfunc (T) Map[U any](u U) {}\n", `"T.Map"|Map[U any](u U)|!newer Go`},
 		"a newer body":     {"package m\nfunc F() { x := try f()? }\nfunc G() {}\n", `"F"|"G"|!newer Go`},
 		"a newer decl":     {"package m\nenum E { A }\nfunc G() {}\nvar V int\n", `"V"|newer Go, in line 2`},
 		"no Go at all":     {"\x00\xff", "newer Go, in line 1"},

@@ -60,7 +60,6 @@ func (m *Module) Outline(f File) (_ *Outline, err error) {
 	o.Syntax, err = parser.ParseFile(token.NewFileSet(), "", s.out, parser.SkipObjectResolution)
 	if list, ok := errors.AsType[scanner.ErrorList](err); ok {
 		o.SyntaxError = list[0].Msg
-		restoreTypeParams(o.Syntax, s.out)
 	}
 
 	terms := platformInName(f.Name)

@@ -222,32 +222,12 @@ func (m *Module) parseFile(p *parsedPackage, f File, left *budget) error {
 		p.addProblem("%s may be shown incompletely. It has an error, or syntax of a newer Go, in line %d: %s.",
 			name, list[0].Pos.Line, list[0].Msg)
 		p.invalidSources[name] = src
-		restoreTypeParams(file, src)
 	}
 
 	if file.Name.Name != "" {
 		p.files = append(p.files, file)
 	}
 	return nil
-}
-
-// restoreTypeParams gives generic methods their type parameters, which the parser of Go 1.26 drops.
-func restoreTypeParams(file *ast.File, src []byte) {
-	for _, decl := range file.Decls {
-		method, ok := decl.(*ast.FuncDecl)
-		if !ok || method.Recv == nil || method.Type.TypeParams != nil {
-			continue
-		}
-		start, end := int(method.Name.End()-file.FileStart), int(method.Type.Params.Opening-file.FileStart)
-		if start >= end || end > len(src) {
-			continue
-		}
-
-		function := "package p; func _" + string(src[start:end]) + "()"
-		if f, err := parser.ParseFile(token.NewFileSet(), "", function, parser.SkipObjectResolution); err == nil {
-			method.Type.TypeParams = f.Decls[0].(*ast.FuncDecl).Type.TypeParams
-		}
-	}
 }
 
 // selectName picks the package name if the files disagree, and drops the files of other packages.
