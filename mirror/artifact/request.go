@@ -114,14 +114,14 @@ func ParseRequest(escapedPath string) (Request, error) {
 		return req, nil
 	}
 
-	i := strings.LastIndex(p, "/@v/")
-	if i < 0 {
+	mod, file, ok := strings.CutLast(p, "/@v/")
+	if !ok {
 		return Request{}, NotExist("there is no page %q here, and no module path without /@v/ or /@latest", p)
 	}
-	if req.Module.Path, err = ParseModulePath(p[:i]); err != nil {
+	if req.Module.Path, err = ParseModulePath(mod); err != nil {
 		return Request{}, err
 	}
-	if err := req.parseFile(p[i+len("/@v/"):]); err != nil {
+	if err := req.parseFile(file); err != nil {
 		return Request{}, err
 	}
 	return req, nil
@@ -134,11 +134,8 @@ func (r *Request) parseFile(file string) error {
 		return nil
 	}
 
-	dot := strings.LastIndexByte(file, '.')
-	if dot < 0 {
-		return NotExist("%q is not list, .info, .mod or .zip", file)
-	}
-	switch file[dot+1:] {
+	escaped, extension, _ := strings.CutLast(file, ".")
+	switch extension {
 	case "info":
 		r.Kind = Info
 	case "mod":
@@ -149,7 +146,6 @@ func (r *Request) parseFile(file string) error {
 		return NotExist("%q is not list, .info, .mod or .zip", file)
 	}
 
-	escaped := file[:dot]
 	if c := firstUpper(escaped); c != 0 {
 		return NotExist("version %q is not escaped: write !%c for %c", escaped, unicode.ToLower(rune(c)), c)
 	}

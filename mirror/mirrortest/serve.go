@@ -151,7 +151,7 @@ func (u *Upstream) routeMount(urlPath string) http.HandlerFunc {
 // routeModule routes the paths of the GOPROXY protocol: <escaped path>/@v/<file> and <escaped
 // path>/@latest.
 func (u *Upstream) routeModule(name string) http.HandlerFunc {
-	escaped, file, ok := cutLast(name, "/@v/")
+	escaped, file, ok := strings.CutLast(name, "/@v/")
 	if !ok {
 		escaped, ok = strings.CutSuffix(name, "/@latest")
 		file = "@latest"
@@ -194,13 +194,6 @@ func (u *Upstream) routeModule(name string) http.HandlerFunc {
 	m := module.Version{Path: modPath, Version: version}
 	f := u.faults.artifacts[target{version: m, kind: k}]
 	return f.serve(k, r.data(k), u.faults.release)
-}
-
-func cutLast(s, sep string) (before, after string, found bool) {
-	if i := strings.LastIndex(s, sep); i >= 0 {
-		return s[:i], s[i+len(sep):], true
-	}
-	return s, "", false
 }
 
 func notFound(reason string) http.HandlerFunc {

@@ -54,15 +54,10 @@ func (n *Node) checkPublic(path string) error {
 
 	// Check every parent path too, because the go command also requests the paths of packages
 	// inside a module.
-	prefix := path
-	for {
+	for prefix, more := path, true; more; prefix, _, more = strings.CutLast(prefix, "/") {
 		if n.isPrivate(prefix) {
 			return fmt.Errorf("%s: not found: %w", path, fs.ErrNotExist)
 		}
-		i := strings.LastIndexByte(prefix, '/')
-		if i < 0 {
-			return nil
-		}
-		prefix = prefix[:i]
 	}
+	return nil
 }
