@@ -54,8 +54,10 @@ skopeo:
 git:
 	@$(call need,$(call have,git),git)
 
+# Debian's Node.js is too old, so this target installs nothing.
 npm:
-	@$(call need,$(call have,npm),npm)
+	@$(call have,npm) && node -e 'process.exit(parseInt(process.versions.node) >= 26 ? 0 : 1)' || \
+		{ echo "This target needs Node.js 26 or newer, with npm. Install it, and put it first in PATH." >&2; exit 1; }
 
 docker:
 	@$(call need,$(call have_server,dockerd) || docker version >/dev/null 2>&1,docker.io,docker.socket docker)

@@ -3,6 +3,7 @@
 set -eu
 dir=$1
 
+# Renovate requires Node.js 24.
 conda="nodejs=24.16.0 gopls=0.20.0 bazel=9.0.0 hugo=0.162.1"
 forge="gitea=1.25.5 git-lfs"
 npm="renovate@44.121.2 @jdxcode/mise-linux-x64@2026.9.15"
