@@ -19,7 +19,7 @@ require (
 	github.com/hashicorp/go-hclog v1.6.3
 	github.com/hashicorp/raft v1.7.3 // before changing it, read "Upgrading raft" in replicate/raftadapter/doc.go
 	github.com/hashicorp/raft-boltdb/v2 v2.3.1
-	github.com/klauspost/compress v1.21.1
+	github.com/klauspost/compress v1.20.3 // later versions compress to other bytes, so git could not repair a stored zip
 	github.com/minio/minio-go/v7 v7.4.1
 	github.com/prometheus/client_golang v1.25.0
 	github.com/prometheus/client_model v0.6.3
