@@ -33,7 +33,7 @@ func TestWrongSettingIsNoMissingObject(t *testing.T) {
 	for want, store := range map[string]*rest.Store{
 		"create the bucket":         s.open("s3://absent", s3.Config{}),
 		"SignatureDoesNotMatch":     s.open("s3://mirror", s3.Config{}, "AWS_SECRET_ACCESS_KEY=wrong"),
-		"access key ID":             s.open("s3://mirror", s3.Config{}, "AWS_ACCESS_KEY_ID=wrong"),
+		"InvalidAccessKeyId":        s.open("s3://mirror", s3.Config{}, "AWS_ACCESS_KEY_ID=wrong"),
 		"--bucket-region us-east-1": s.open("s3://mirror", s3.Config{Region: "eu-south-1"}),
 	} {
 		_, _, errGet := store.Get(t.Context(), "a")
