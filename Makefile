@@ -58,7 +58,7 @@ clean: ## delete bin and dist
 ARCHS ?= amd64 arm64
 LAPTOPS = darwin windows
 DIST = dist
-NFPM = github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.49.2
+NFPM = github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.49.1
 PACKAGE = LDFLAGS='$(LDFLAGS)' NFPM=$(NFPM) deploy/package/build.sh
 
 install: stage ## install below PREFIX, as root with the systemd service; make uninstall removes it
