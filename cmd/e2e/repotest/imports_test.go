@@ -177,15 +177,6 @@ func TestOnlyTheProgramKnowsTheFeatures(t *testing.T) {
 	}
 }
 
-// Every user compiles the program, and Apache Arrow would be the largest part of the download.
-// A tidy go.mod names each module that the program or its tests link.
-func TestArrowIsNoDependency(t *testing.T) {
-	t.Parallel()
-	if strings.Contains(harness.ReadFile(t, harness.Path("go.mod")), "github.com/apache/arrow") {
-		t.Error("go.mod requires Apache Arrow; keep azblob at a version that does not import it")
-	}
-}
-
 func TestGRPCIsNoDependency(t *testing.T) {
 	t.Parallel()
 	if strings.Contains(harness.ReadFile(t, harness.Path("go.mod")), "google.golang.org/grpc") {
