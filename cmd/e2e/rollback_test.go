@@ -228,8 +228,9 @@ func (s *rollbackSite) waitWindow() time.Time {
 		return v.Level.Rollback != nil && len(v.Level.Waits) == 0 && len(v.Problems) == 0
 	})
 
+	want := append(catalog.FeaturesAbove(harness.LastRelease.Level), "possible until", "modmirror cluster finalize")
 	for _, command := range [][]string{{"status"}, {"cluster", "status"}} {
-		s.WantContains(s.run(s.Site, command...), "possible until", "modmirror cluster finalize", "checksum database")
+		s.WantContains(s.run(s.Site, command...), want...)
 	}
 	s.WantContains(s.MustRun("status", "--data-dir", s.office.dir), "possible until")
 	return v.Level.Rollback.Until

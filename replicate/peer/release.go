@@ -8,7 +8,7 @@ import (
 
 // The oldest release that works beside this one, and the feature level that it supports.
 const (
-	oldestRelease = "0.11.0"
+	oldestRelease = "0.12.0"
 	oldestLevel   = 24
 )
 

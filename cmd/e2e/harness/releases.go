@@ -38,6 +38,7 @@ var Releases = []PastRelease{
 	{"91e0178a", "0.9.1", 24},
 	{"45506fc3", "0.10.0", 24},
 	{"3cb55e4e", "0.11.0", 24},
+	{"598d0331", "0.12.0", 24},
 }
 
 // LastRelease is the only release whose program works together with this tree.
