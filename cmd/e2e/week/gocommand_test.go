@@ -23,10 +23,20 @@ var buildCache = sync.OnceValues(func() (string, error) {
 	return strings.TrimSpace(string(out)), err
 })
 
+// direct is the GOPROXY of a client that reads the git host itself.
+const direct = "direct"
+
 var httpStatus = regexp.MustCompile(`reading https://\S+: (\d{3}) `)
 
+// goRun is the outcome of a go command.
+type goRun struct {
+	code           int
+	stdout, stderr string
+	dir, gopath    string
+}
+
 // runGo runs the go command in a new copy of a project, with an empty module cache.
-func (w *world) runGo(proxy, project string, args []string) (result, output string) {
+func (w *world) runGo(proxy, project string, args []string) goRun {
 	files, ok := w.projects[project]
 	if !ok {
 		w.T.Fatalf("the situation has no project %q", project)
@@ -36,28 +46,41 @@ func (w *world) runGo(proxy, project string, args []string) (result, output stri
 		w.T.Fatal(err)
 	}
 
-	dir, gopath := w.writeFiles(files), w.T.TempDir()
+	r := goRun{dir: w.T.TempDir(), gopath: w.T.TempDir()}
+	w.writeFiles(r.dir, files)
+
 	env := slices.Concat(w.trust, []string{
-		"GOPROXY=" + proxy, "GOSUMDB=" + w.sumDBKey, "GOPATH=" + gopath, "GOCACHE=" + cache,
+		"GOPROXY=" + proxy, "GOSUMDB=" + w.sumDBKey, "GOPATH=" + r.gopath, "GOCACHE=" + cache,
 		"GOFLAGS=-modcacherw -trimpath -buildvcs=false -ldflags=-s", "GOENV=off", "GOTOOLCHAIN=local", "CGO_ENABLED=0",
 	})
-	if !w.situation.privateSumDB {
-		env = append(env, "GONOSUMDB="+gitHost)
+	if proxy == direct {
+		env = append(env, w.sources.git.Env()...)
 	}
-	code, stdout, stderr := w.run(dir, env, "go", args...)
+	if proxy == direct || !w.situation.privateSumDB {
+		env = append(env, "GONOSUMDB="+strings.Join([]string{gitHost, vanityHost, uploadHost}, ","))
+	}
+
+	r.code, r.stdout, r.stderr = w.run(r.dir, env, "go", args...)
+	return r
+}
+
+// observeGo runs the go command, and returns its exit code with the versions that it has selected.
+func (w *world) observeGo(proxy, project string, args []string) (result, output string) {
+	r := w.runGo(proxy, project, args)
 
 	var details []string
 	switch {
-	case code != 0:
-		details = causes(stderr)
+	case r.code != 0:
+		details = causes(r.stderr)
 	case args[0] == "list":
-		details = strings.Split(strings.TrimSpace(stdout), "\n")[1:] // the first line is the project
+		isProject := func(line string) bool { return line == "app" }
+		details = slices.DeleteFunc(strings.Split(strings.TrimSpace(r.stdout), "\n"), isProject)
 	case args[0] == "install":
-		details = w.installed(filepath.Join(gopath, "bin", commandName))
+		details = w.installed(filepath.Join(r.gopath, "bin", commandName))
 	default:
-		details = w.required(filepath.Join(dir, "go.mod"))
+		details = w.required(filepath.Join(r.dir, "go.mod"))
 	}
-	return strings.Join(append([]string{fmt.Sprint("exit ", code)}, details...), ", "), stdout + stderr
+	return strings.Join(append([]string{fmt.Sprint("exit ", r.code)}, details...), ", "), r.stdout + r.stderr
 }
 
 // causes returns the HTTP statuses in the errors of the go command, or else its own verdict.

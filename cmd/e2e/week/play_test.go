@@ -69,9 +69,17 @@ func play(t *testing.T, p product, s *situation) (rows []row) {
 
 // change runs a step that has no row.
 func (w *world) change(verb string, args []string) {
+	clear(w.fromGit)
+
 	switch verb {
 	case "release":
 		w.sources.release(args[0], args[1], args[2:])
+	case "push":
+		w.sources.push(args[0], args[1], args[2:])
+	case "move":
+		w.sources.move(args[0], args[1])
+	case "check-out":
+		w.sources.checkOut(args[0], w.file("checkout"))
 	case "delete-tag":
 		w.sources.deleteTags(args[0], args[1:])
 	case "lfs-push":
@@ -83,18 +91,25 @@ func (w *world) change(verb string, args []string) {
 		w.sources.faults.setQuota(w.number(args[0]))
 	case "repair":
 		w.sources.faults.repair()
+	case "repair-soon":
+		time.AfterFunc(3*time.Second, w.sources.faults.repair)
 	case "project":
 		w.projects[args[0]] = w.sources.projectFiles(args[1:])
+		w.writeFiles(w.file("projects/"+args[0]), w.projects[args[0]])
 	case "advisory":
 		w.Write("feed.json", advisory(args[0], args[1]))
 	case "policy":
 		w.Write("policy.yaml", strings.ReplaceAll(strings.Join(args, " "), "FEED", w.file("feed.json")))
 	case "entry":
 		w.writePrivateEntry(strings.Join(args, " "))
+	case "token":
+		w.tokenFile = args[0]
 	case "store":
 		w.store(args[0], args[1:])
 	case "switch-off":
-		w.node(args[0]).Kill()
+		w.switchOff(args[0])
+	case "switch-on":
+		w.switchOn(args[0])
 	case "restart":
 		w.restart(args)
 	default:
@@ -104,7 +119,7 @@ func (w *world) change(verb string, args []string) {
 
 // observe runs a command at a place, and returns the result for its row.
 func (w *world) observe(place, project string, words []string) string {
-	words, wanted := cutWords(words, "?")
+	words, wanted := cutWords(w.fillIn(words), "?")
 
 	proxy := "MIRROR"
 	if value, ok := strings.CutPrefix(words[0], "GOPROXY="); ok {
@@ -114,9 +129,15 @@ func (w *world) observe(place, project string, words []string) string {
 	var result, output string
 	switch verb, args := words[0], words[1:]; verb {
 	case "go":
-		result, output = w.runGo(strings.ReplaceAll(proxy, "MIRROR", w.clientURL(w.node(place))), project, args)
+		result, output = w.observeGo(strings.ReplaceAll(proxy, "MIRROR", w.clientURL(w.node(place))), project, args)
 	case "modmirror":
 		result, output = w.operate(place, args)
+	case "restore":
+		result, output = w.restore(args[0])
+	case "offers":
+		result, output = w.offers(w.node(place), args[0])
+	case "compare":
+		result, output = w.compare(w.node(place), args[0])
 	case "GET":
 		status, body := w.get(w.node(place), args[0])
 		result, output = strconv.Itoa(status), body
@@ -135,6 +156,15 @@ func (w *world) observe(place, project string, words []string) string {
 	}
 	w.T.Logf("%s: %s\n%s", place, result, output)
 	return shortNames.Replace(result)
+}
+
+// fillIn replaces the placeholders for values that the script cannot know.
+func (w *world) fillIn(words []string) (filled []string) {
+	values := strings.NewReplacer("COMMIT", w.sources.lastPush, "REQUEST", w.lastWaiver)
+	for _, word := range words {
+		filled = append(filled, values.Replace(word))
+	}
+	return filled
 }
 
 // cutWords returns the words before and after a separator.
@@ -185,8 +215,9 @@ func (w *world) store(places string, versions []string) {
 	for _, place := range w.situation.expandPlaces(places) {
 		n := w.node(place)
 		for _, version := range versions {
+			m := parseVersion(version)
 			for _, ext := range []string{".info", ".mod", ".zip"} {
-				path := "/" + strings.Replace(version, "@", "/@v/", 1) + ext
+				path := "/" + w.escape(m.Path) + "/@v/" + w.escape(m.Version) + ext
 				if status, body := w.get(n, path); status != http.StatusOK {
 					w.T.Fatalf("GET %s at the %s = %d %q, want 200", path, place, status, body)
 				}

@@ -16,6 +16,8 @@ type situation struct {
 	places       []string
 	flags        map[string][]string // additional flags, by place
 	privateSumDB bool
+	moreEntries  bool // the mirrors have private entries for van/ and sdk/ too
+	defaults     bool // the mirrors cache, retry and prefetch as they do by default
 	steps        []step
 }
 
@@ -43,11 +45,15 @@ const (
 	publicPrefix  = "example.com/"
 	gitHost       = "git.example.test"
 	privatePrefix = gitHost + "/acme/"
+	vanityHost    = "go.example.test"
+	uploadHost    = "sdk.example.test"
 )
 
 var (
-	longNames  = strings.NewReplacer("pub/", publicPrefix, "git/", privatePrefix)
-	shortNames = strings.NewReplacer(publicPrefix, "pub/", privatePrefix, "git/")
+	longNames = strings.NewReplacer(
+		"pub/", publicPrefix, "git/", privatePrefix, "van/", vanityHost+"/", "sdk/", uploadHost+"/")
+	shortNames = strings.NewReplacer(
+		publicPrefix, "pub/", privatePrefix, "git/", vanityHost+"/", "van/", uploadHost+"/", "sdk/")
 
 	placedStep  = regexp.MustCompile(`^((?:(?:member|edge|follower|offline|online|all),?)+)(?: (\w+))?: +(.+)`)
 	numberRange = regexp.MustCompile(`\{1\.\.(\d+)\}`)
@@ -74,6 +80,10 @@ func parseScript(t *testing.T, script string) (all []*situation) {
 			s.flags[place] = strings.Fields(flags)
 		case word == "private-sumdb":
 			s.privateSumDB = true
+		case word == "more-entries":
+			s.moreEntries = true
+		case word == "defaults":
+			s.defaults = true
 		default:
 			next := step{line: i + 1, phase: phase, text: line}
 			if m := placedStep.FindStringSubmatch(line); m != nil {

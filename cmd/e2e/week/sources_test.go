@@ -3,14 +3,13 @@
 package week
 
 import (
+	"cmp"
 	"fmt"
-	"net/http"
 	"net/http/httptest"
-	"os"
-	"path/filepath"
 	"strings"
 
 	"golang.org/x/mod/module"
+	"golang.org/x/mod/semver"
 
 	"modmirror/cmd/e2e/harness"
 	"modmirror/mirror/mirrortest"
@@ -21,6 +20,7 @@ const (
 	databasePath = "/sumdb/" + harness.DatabaseName
 	commandName  = "tool" // each module has this command, in cmd
 	lfsFile      = "data.bin"
+	licenceFile  = "LICENSE" // a repository has it only at its root, so nested modules inherit it
 )
 
 // sources are the upstream with its checksum database, and the git host.
@@ -32,6 +32,7 @@ type sources struct {
 
 	releases map[module.Version]release
 	commits  int
+	lastPush string // the hash of the last commit without a tag
 }
 
 // release is a module version as its users should get it.
@@ -49,8 +50,7 @@ func newSources(site *harness.Site) *sources {
 	s.T.Cleanup(proxy.Close)
 	s.proxyURL = proxy.URL
 
-	repositories, _ := s.git.Mux.Handler(httptest.NewRequest(http.MethodGet, "/", nil))
-	s.git.Mux.Handle(gitHost+"/", s.faults.beforeGit(repositories))
+	s.routeGitHost()
 	return s
 }
 
@@ -74,27 +74,59 @@ func packageFiles(path string, imports []module.Version) map[string]string {
 }
 
 // release publishes a public version, or pushes a tag. A tag that exists is moved.
-func (s *sources) release(path, version string, options []string) {
-	m := module.Version{Path: path, Version: version}
-	option := map[string]string{}
-	for _, o := range options {
-		key, value, _ := strings.Cut(o, "=")
-		option[key] = value
+func (s *sources) release(path, version string, words []string) {
+	m, options := module.Version{Path: path, Version: version}, parseOptions(words)
+	if semver.Build(version) == "+incompatible" {
+		options["no-go.mod"] = ""
 	}
+	r := s.newRelease(path, options)
+	s.releases[m] = r
 
-	var r release
-	if required := option["require"]; required != "" {
+	if strings.HasPrefix(path, publicPrefix) {
+		s.publish(m, r.files, options["branch"])
+		return
+	}
+	if options["lfs"] == "pushed" {
+		s.pushLFS(path, version)
+	}
+	s.commit(path, defaultBranch, tagOf(path, version), r.files)
+}
+
+// push pushes a commit without a tag.
+func (s *sources) push(path, branch string, words []string) {
+	options := parseOptions(words)
+	options["note"] = fmt.Sprint("commit ", s.commits)
+	s.commit(path, branch, "", s.newRelease(path, options).files)
+	s.lastPush = s.git.Git(repositoryOf(path), nil, "rev-parse", branch)
+}
+
+func parseOptions(words []string) map[string]string {
+	options := map[string]string{}
+	for _, word := range words {
+		key, value, _ := strings.Cut(word, "=")
+		options[key] = value
+	}
+	return options
+}
+
+func (s *sources) newRelease(path string, options map[string]string) (r release) {
+	if required := options["require"]; required != "" {
 		r.requires = append(r.requires, parseVersion(required))
 	}
 	r.files = packageFiles(path, r.requires)
 	r.files["cmd/"+commandName+"/main.go"] = "package main\n\nfunc main() {}\n"
+	r.files[licenceFile] = "All rights reserved.\n"
 
 	s.commits++
-	for key, value := range option {
+	for key, value := range options {
 		switch key {
-		case "require":
+		case "require", "branch":
 		case "retract":
 			r.files["go.mod"] += "retract " + value + "\n"
+		case "no-go.mod":
+			delete(r.files, "go.mod")
+		case "note":
+			r.files["p.go"] += "// " + value + "\n"
 		case "lfs":
 			r.files[".gitattributes"] = lfsFile + " filter=lfs\n"
 			r.files[lfsFile] = fmt.Sprint("the data of commit ", s.commits)
@@ -104,48 +136,31 @@ func (s *sources) release(path, version string, options []string) {
 			s.T.Fatalf("unknown option %q", key)
 		}
 	}
-	s.releases[m] = r
-
-	if strings.HasPrefix(path, privatePrefix) {
-		if option["lfs"] == "pushed" {
-			s.pushLFS(path, version)
-		}
-		s.pushTag(m, r.files)
-		return
-	}
-	s.Upstream.AddZip(m, mirrortest.Zip(m, r.files), []byte(r.files["go.mod"]), nil)
-	zipSum, modSum := s.Upstream.Sums(m)
-	s.DB.Add(m, zipSum, modSum)
+	return r
 }
 
-func repositoryOf(path string) string { return strings.TrimPrefix(path, gitHost+"/") + ".git" }
+// goModOf returns a version's go.mod. If its files have none, the go command makes one up.
+func goModOf(path string, files map[string]string) []byte {
+	return []byte(cmp.Or(files["go.mod"], "module "+path+"\n"))
+}
 
-func (s *sources) pushTag(m module.Version, files map[string]string) {
-	repo, parent := repositoryOf(m.Path), "from refs/heads/main^0\n"
-	if _, err := os.Stat(filepath.Join(s.git.Dir, repo)); err != nil {
-		s.git.Git("", nil, "init", "--quiet", "--bare", "--template=", "--initial-branch=main", repo)
-		parent = ""
-	}
+// publish adds a version to the upstream and its checksum database. It becomes the head of branch, if
+// that is not empty.
+func (s *sources) publish(m module.Version, files map[string]string, branch string) {
+	s.Upstream.AddZip(m, mirrortest.Zip(m, files), goModOf(m.Path, files), nil)
+	zipSum, modSum := s.Upstream.Sums(m)
+	s.DB.Add(m, zipSum, modSum)
 
-	const head = "commit refs/heads/main\nmark :1\ncommitter a <a@example.com> %d +0000\ndata 0\n%sdeleteall\n"
-	stream := fmt.Sprintf(head, 1_700_000_000+s.commits, parent)
-	for name, text := range files {
-		if name == lfsFile {
-			text = gittest.Pointer(text)
-		}
-		stream += fmt.Sprintf("M 644 inline %s\ndata %d\n%s\n", name, len(text), text)
+	if branch != "" {
+		s.Upstream.Alias(m.Path, branch, m.Version)
 	}
-	stream += "reset refs/tags/" + m.Version + "\nfrom :1\n"
-	s.git.Git(repo, strings.NewReader(stream), "fast-import", "--quiet", "--force")
+	if commit, err := module.PseudoVersionRev(m.Version); err == nil {
+		s.Upstream.Alias(m.Path, commit, m.Version)
+	}
 }
 
 func (s *sources) pushLFS(path, version string) {
 	s.git.LFS.Add(s.releases[module.Version{Path: path, Version: version}].files[lfsFile])
-}
-
-// deleteTags deletes tags of a private module.
-func (s *sources) deleteTags(path string, versions []string) {
-	s.git.Git(repositoryOf(path), nil, append([]string{"tag", "--delete"}, versions...)...)
 }
 
 // projectFiles returns a project that imports the modules. Its go.sum covers the required versions.
@@ -164,7 +179,7 @@ func (s *sources) goSum(versions []module.Version) (sum string) {
 	for _, m := range versions {
 		if r, ok := s.releases[m]; ok {
 			sum += fmt.Sprintln(m.Path, m.Version, mirrortest.ZipSum(mirrortest.Zip(m, r.files)))
-			sum += fmt.Sprintln(m.Path, m.Version+"/go.mod", mirrortest.ModSum([]byte(r.files["go.mod"])))
+			sum += fmt.Sprintln(m.Path, m.Version+"/go.mod", mirrortest.ModSum(goModOf(m.Path, r.files)))
 			sum += s.goSum(r.requires)
 		}
 	}

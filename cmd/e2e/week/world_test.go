@@ -21,12 +21,16 @@ import (
 	"modmirror/mirror/mirrortest/poll"
 )
 
-// commonFlags remove the timing from a week that takes minutes. [harness.NoRetries] does so too.
-var commonFlags = []string{
+var commonFlags = []string{"--low-disk=0", "--drain-delay=0s"}
+
+// noTiming removes the timing from a week that takes minutes. [harness.NoRetries] does so too.
+var noTiming = []string{
 	"--list-ttl=1ms", "--not-found-ttl=1ms", // each step happens a while after the last one
 	"--no-look-ahead", // prefetch would make the set of stored versions vary
-	"--low-disk=0", "--drain-delay=0s",
 }
+
+// defaultRetries undoes [harness.NoRetries].
+const defaultRetries = "MODMIRROR_RETRY_FOR="
 
 // lessCPU saves CPU time in the hundreds of small processes of a week.
 var lessCPU = []string{"GOGC=400", "GOMAXPROCS=1"}
@@ -50,6 +54,10 @@ type world struct {
 	client    *http.Client
 	trust     []string // the environment that makes a program trust the mirrors
 	sumDBKey  string   // the clients' GOSUMDB
+	tokenFile string   // the clients' token
+
+	lastWaiver string              // the id of the last request for a waiver
+	fromGit    map[string]download // the results of GOPROXY=direct since the last event, by query
 }
 
 func newWorld(t *testing.T, p product, s *situation) *world {
@@ -58,6 +66,8 @@ func newWorld(t *testing.T, p product, s *situation) *world {
 		product:    p,
 		situation:  s,
 		sites:      map[string]*harness.Node{},
+		tokenFile:  "ci.token",
+		fromGit:    map[string]download{},
 	}
 	w.Bin, w.sumDBKey = p.binary, w.DB.Key()
 	w.TempDir = t.TempDir() // a node registers there, for commands that look for it
@@ -109,13 +119,26 @@ func (w *world) startCluster() {
 
 // writePrivateEntry writes the cluster's configuration file, with more keys in its private entry.
 func (w *world) writePrivateEntry(keys string) {
-	const format = "private: [{match: %s, git: 'https://%s/{path}.git', %s}]"
-	w.Write("cluster.yaml", fmt.Sprintf(format, privatePattern, gitHost, keys))
+	entries := fmt.Sprintf("{match: %s, git: 'https://%s/{path}.git', %s}", privatePattern, gitHost, keys)
+	if w.situation.moreEntries {
+		entries += fmt.Sprintf(", {match: %s/*, git: 'https://%s{path}.git'}", vanityHost, privatePrefix)
+		entries += fmt.Sprintf(", {match: %s/*, uploads: true}", uploadHost)
+	}
+	w.Write("cluster.yaml", "private: ["+entries+"]")
+}
+
+// morePatterns returns the patterns of the private entries besides [privatePattern].
+func (w *world) morePatterns() []string {
+	if !w.situation.moreEntries {
+		return nil
+	}
+	return []string{vanityHost + "/*", uploadHost + "/*"}
 }
 
 // addToken writes a token for all private modules to the file NAME.token, and returns its path.
 func (w *world) addToken(name string, flags ...string) string {
-	args := append([]string{"token", "add", name, "--read", gitHost, "--data-dir", w.node(member).Dir}, flags...)
+	read := strings.Join(append(w.morePatterns(), gitHost), ",")
+	args := append([]string{"token", "add", name, "--read", read, "--data-dir", w.node(member).Dir}, flags...)
 	return w.Write(name+".token", w.MustRun(args...))
 }
 
@@ -125,7 +148,11 @@ func (w *world) startSites() {
 	clientsNode := w.node(member)
 	primary := w.Nodes[slices.IndexFunc(w.Nodes, func(n *harness.Node) bool { return n != clientsNode })].URL
 	config := func(place, keys string) string {
-		return w.Write(place+".yaml", fmt.Sprintf("private: [{match: %s, read: anyone, %s}]", privatePattern, keys))
+		var entries []string
+		for _, pattern := range append(w.morePatterns(), privatePattern) {
+			entries = append(entries, fmt.Sprintf("{match: %s, read: anyone, %s}", pattern, keys))
+		}
+		return w.Write(place+".yaml", "private: ["+strings.Join(entries, ", ")+"]")
 	}
 
 	for _, place := range w.situation.places {
@@ -162,7 +189,12 @@ func (w *world) startSites() {
 // launch starts a node. Its field Extra has all its own flags.
 func (w *world) launch(n *harness.Node) {
 	listenTLS := []string{"--listen-cert", w.file("mirror.pem"), "--listen-key", w.file("mirror.key")}
-	w.LaunchWith(n, slices.Concat(commonFlags, listenTLS, n.Extra)...)
+	timing := noTiming
+	if w.situation.defaults {
+		timing, n.Env = nil, append(n.Env, defaultRetries)
+	}
+
+	w.LaunchWith(n, slices.Concat(commonFlags, timing, listenTLS, n.Extra)...)
 	n.URL, n.Client = "https://"+n.Listen, w.client
 }
 
@@ -192,6 +224,40 @@ func (w *world) restart(places []string) {
 		}
 	}
 	w.waitReady(w.Nodes...)
+}
+
+// switchOff cuts the power of a place.
+func (w *world) switchOff(place string) {
+	w.waitInSync()
+	for _, n := range w.nodesOf(place) {
+		n.Kill()
+	}
+}
+
+// switchOn starts all nodes of a place at once.
+func (w *world) switchOn(place string) {
+	for _, n := range w.nodesOf(place) {
+		w.launch(n)
+	}
+	w.waitReady(w.nodesOf(place)...)
+}
+
+// restore replaces the cluster by a backup, with the steps of the manual.
+func (w *world) restore(backup string) (result, output string) {
+	w.waitInSync()
+	for _, n := range w.Nodes {
+		w.MustStop(n.Process)
+	}
+
+	first, others := w.Nodes[0], w.Nodes[1:]
+	output = w.MustRun("restore", backup, "--replace", "--sumdb", w.DB.Key(), "--data-dir", first.Dir)
+	for _, n := range others {
+		w.MustRun("cluster", "reset", "--keep-blobs", "--yes", "--data-dir", n.Dir)
+	}
+
+	w.switchOn(member)
+	w.waitInSync()
+	return "exit 0", output
 }
 
 func isRunning(n *harness.Node) bool {
@@ -257,7 +323,7 @@ func (w *world) clientURL(n *harness.Node) string {
 	if n.Name == follower || n.Name == offline {
 		return n.URL
 	}
-	return harness.CompanyLogin(n.Process, strings.TrimSpace(harness.ReadFile(w.T, w.file("ci.token")))).URL
+	return harness.CompanyLogin(n.Process, strings.TrimSpace(harness.ReadFile(w.T, w.file(w.tokenFile)))).URL
 }
 
 // get sends a client's request.
@@ -265,7 +331,8 @@ func (w *world) get(n *harness.Node, path string) (status int, body string) {
 	return w.Get(&harness.Process{URL: w.clientURL(n), Client: w.client}, path)
 }
 
-// operate runs a command of the operator. "> FILE" at its end saves its standard output.
+// operate runs a modmirror command: as the operator, or with --token-file as a client. "> FILE" at its
+// end saves its standard output.
 func (w *world) operate(place string, args []string) (result, output string) {
 	args, saveAs := cutWords(args, ">")
 	nodes := []*harness.Node{w.node(place)}
@@ -277,7 +344,7 @@ func (w *world) operate(place string, args []string) (result, output string) {
 	w.waitInSync()
 	defer w.waitInSync()
 	for _, n := range nodes {
-		code, stdout, stderr := w.run(w.Dir, env, w.Bin, append(args, "--data-dir", n.Dir)...)
+		code, stdout, stderr := w.run(w.Dir, env, w.Bin, slices.Concat(args, w.targetFlags(n, args))...)
 		result, output = fmt.Sprint("exit ", code), stdout+stderr
 
 		if len(saveAs) > 0 {
@@ -286,8 +353,22 @@ func (w *world) operate(place string, args []string) (result, output string) {
 		if _, key, ok := strings.Cut(output, "--exporter-key "); ok && args[0] == "export" {
 			w.Write("exporter.key", strings.Fields(key)[0])
 		}
+		if request, ok := strings.CutPrefix(stdout, "request "); ok && args[0] == "waiver" {
+			w.lastWaiver = strings.Fields(request)[0]
+		}
 	}
 	return result, output
+}
+
+// targetFlags returns the flags that direct a modmirror command to a node.
+func (w *world) targetFlags(n *harness.Node, args []string) []string {
+	switch {
+	case args[0] == "restore":
+		return []string{"--sumdb", w.DB.Key()} // a drill needs no node
+	case slices.Contains(args, "--token-file"):
+		return []string{"--server", n.URL}
+	}
+	return []string{"--data-dir", n.Dir}
 }
 
 // run runs a program in dir, with more environment variables.
@@ -305,13 +386,14 @@ func (w *world) run(dir string, env []string, program string, args ...string) (c
 	return cmd.ProcessState.ExitCode(), out.String(), errs.String()
 }
 
-// writeFiles writes files into a new directory, and returns it.
-func (w *world) writeFiles(files map[string]string) string {
-	dir := w.T.TempDir()
+// writeFiles writes files into a directory, which it creates if needed.
+func (w *world) writeFiles(dir string, files map[string]string) {
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		w.T.Fatal(err)
+	}
 	for name, text := range files {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
 			w.T.Fatal(err)
 		}
 	}
-	return dir
 }
