@@ -5,7 +5,6 @@ package mirror_test
 import (
 	"context"
 	"fmt"
-	"io"
 	"net/http"
 	"net/url"
 	"testing"
@@ -28,19 +27,17 @@ func (nothing) no(what any) error {
 func (n nothing) Record(_ context.Context, m module.Version) (artifact.Record, error) {
 	return artifact.Record{}, n.no(m)
 }
-func (n nothing) Fetch(_ context.Context, m module.Version, _ artifact.Kind, _ *artifact.Resume,
-	_ func(io.Reader, int64, string) error) error {
-	return n.no(m)
+func (n nothing) Open(m module.Version) artifact.Revision {
+	return artifact.RevisionFunc(func(_ context.Context, _ artifact.Kind, _ *artifact.Resume,
+		_ artifact.AcceptFunc) error {
+		return n.no(m)
+	})
 }
-func (n nothing) Versions(_ context.Context, path string) ([]byte, error) {
-	if path == "example.com/m" {
-		return []byte("v1.0.0\n"), nil
+func (n nothing) Ask(_ context.Context, q artifact.Question) (artifact.Reply, error) {
+	if q.Op == artifact.OpList && q.Module.Path == "example.com/m" {
+		return fetchtest.Reply(q, "v1.0.0\n", nil)
 	}
-	return nil, n.no(path)
-}
-func (n nothing) Latest(_ context.Context, path string) ([]byte, error) { return nil, n.no(path) }
-func (n nothing) Query(_ context.Context, path, query string) ([]byte, error) {
-	return nil, n.no(path + "@" + query)
+	return artifact.Reply{}, n.no(q.Module)
 }
 
 // Requests for 100,000 missing names do not grow the memory, and evict no other answer.

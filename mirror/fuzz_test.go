@@ -2,7 +2,6 @@ package mirror_test
 
 import (
 	"context"
-	"io"
 	"io/fs"
 	"net/http"
 	"net/http/httptest"
@@ -23,20 +22,18 @@ import (
 // untouchable is an Upstream that fails the test if it is asked.
 type untouchable struct{ t *testing.T }
 
-func (u untouchable) Fetch(_ context.Context, m module.Version, k artifact.Kind, _ *artifact.Resume,
-	_ func(io.Reader, int64, string) error) error {
-	u.t.Errorf("the upstream was asked for %s %s", m, k)
-	return artifact.ErrUnavailable
+func (u untouchable) Open(m module.Version) artifact.Revision {
+	return artifact.RevisionFunc(func(_ context.Context, k artifact.Kind, _ *artifact.Resume,
+		_ artifact.AcceptFunc) error {
+		u.t.Errorf("the upstream was asked for %s %s", m, k)
+		return artifact.ErrUnavailable
+	})
 }
 
-func (u untouchable) ask(what string) ([]byte, error) {
-	u.t.Errorf("the upstream was asked for %s", what)
-	return nil, artifact.ErrUnavailable
+func (u untouchable) Ask(_ context.Context, q artifact.Question) (artifact.Reply, error) {
+	u.t.Errorf("the upstream was asked for %s", q.Module)
+	return artifact.Reply{}, artifact.ErrUnavailable
 }
-
-func (u untouchable) Versions(_ context.Context, path string) ([]byte, error) { return u.ask(path) }
-func (u untouchable) Latest(_ context.Context, path string) ([]byte, error)   { return u.ask(path) }
-func (u untouchable) Query(_ context.Context, path, _ string) ([]byte, error) { return u.ask(path) }
 
 // With "Disable-Module-Fetch: true", any path gets an expected status and a well-formed error, and
 // no source is asked.

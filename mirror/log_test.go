@@ -2,7 +2,6 @@ package mirror_test
 
 import (
 	"context"
-	"io"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -69,10 +68,12 @@ type delayedUpstream struct {
 	delay time.Duration
 }
 
-func (d delayedUpstream) Fetch(ctx context.Context, m module.Version, k artifact.Kind, _ *artifact.Resume,
-	accept func(io.Reader, int64, string) error) error {
-	time.Sleep(d.delay)
-	return d.Upstream.Fetch(ctx, m, k, nil, accept)
+func (d delayedUpstream) Open(m module.Version) artifact.Revision {
+	return artifact.RevisionFunc(func(ctx context.Context, k artifact.Kind, _ *artifact.Resume,
+		accept artifact.AcceptFunc) error {
+		time.Sleep(d.delay)
+		return d.Upstream.Open(m).Fetch(ctx, k, nil, accept)
+	})
 }
 
 // delayedClient waits before it accepts a part of the response.

@@ -222,9 +222,7 @@ func (m *Mirror) finishOpen(ctx context.Context, rd *reader, req artifact.Reques
 
 // openVersions returns a list, @latest or the info of a query.
 func (m *Mirror) openVersions(ctx context.Context, rd *reader, req artifact.Request) (c openResult, err error) {
-	if req.Op == artifact.OpList && rd.audience != guard.Public {
-		ctx = artifact.WithGoList(ctx, !req.Tagged)
-	}
+	req.ForGo = req.Op == artifact.OpList && rd.audience != guard.Public && !req.Tagged
 
 	if req.Op == artifact.OpQuery {
 		c.answer, c.Outcome, err = m.resolver.QueryOrRepeat(ctx, req)

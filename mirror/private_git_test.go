@@ -3,7 +3,6 @@ package mirror_test
 import (
 	"context"
 	"fmt"
-	"io"
 	"net/http/httptest"
 	"os"
 	"path/filepath"
@@ -217,13 +216,15 @@ type lateSource struct {
 	missingUntil atomic.Pointer[time.Time]
 }
 
-func (s *lateSource) Fetch(ctx context.Context, mv module.Version, k artifact.Kind, _ *artifact.Resume,
-	accept func(io.Reader, int64, string) error) error {
-	if until := s.missingUntil.Load(); until != nil && time.Now().Before(*until) {
-		time.Sleep(time.Until(*until))
-		return artifact.NotExist("unknown revision")
-	}
-	return s.Upstream.Fetch(ctx, mv, k, nil, accept)
+func (s *lateSource) Open(mv module.Version) artifact.Revision {
+	return artifact.RevisionFunc(func(ctx context.Context, k artifact.Kind, _ *artifact.Resume,
+		accept artifact.AcceptFunc) error {
+		if until := s.missingUntil.Load(); until != nil && time.Now().Before(*until) {
+			time.Sleep(time.Until(*until))
+			return artifact.NotExist("unknown revision")
+		}
+		return s.Upstream.Open(mv).Fetch(ctx, k, nil, accept)
+	})
 }
 
 func TestPushedTagIsFoundDespiteAnEarlierFetch(t *testing.T) {
@@ -252,13 +253,11 @@ type agedSource struct {
 	asked atomic.Int32
 }
 
-func (s *agedSource) Versions(ctx context.Context, _ string) ([]byte, error) {
-	artifact.NoteAge(ctx, time.Now().Add(-s.age))
-	return fmt.Appendf(nil, "v1.%d.0\n", s.asked.Add(1)), nil
-}
-
-func (s *agedSource) Latest(context.Context, string) ([]byte, error) {
-	return []byte(`{"Version":"v1.0.0"}`), nil
+func (s *agedSource) Ask(_ context.Context, q artifact.Question) (artifact.Reply, error) {
+	if q.Op != artifact.OpList {
+		return artifact.Reply{Info: artifact.RevInfo{Version: "v1.0.0"}, AsOf: time.Now()}, nil
+	}
+	return artifact.Reply{Versions: []string{fmt.Sprintf("v1.%d.0", s.asked.Add(1))}, AsOf: time.Now().Add(-s.age)}, nil
 }
 
 // The time of a list counts from when its source read the tags, and no older list is served.

@@ -97,7 +97,7 @@ func TestImportedVersionNeedsNoTag(t *testing.T) {
 		g, h := rig.NewTagRig(t, nil)
 		mv := module.Version{Path: rig.SecretV.Path, Version: "v1.90.0"}
 		offer := rig.OfferOf(g.Up, mv, g.Up.Artifact(mv, artifact.Zip))
-		offer.Info, _ = h.Query(t.Context(), mv.Path, mv.Version)
+		offer.Info, _ = h.Info(mv.Version)
 
 		importer := fetch.NewImporter(g.Parts.Fetcher, g.Traffic.Answered)
 		for range 2 {

@@ -36,18 +36,15 @@ type nestedResponses struct {
 
 func failWith(err error) *nestedResponses { return &nestedResponses{listErr: err, latestErr: err} }
 
-func (h *nestedHost) Versions(ctx context.Context, path string) ([]byte, error) {
-	if r := h.responses.Load(); r != nil && path == utilPath {
-		return []byte(r.list), r.listErr
+func (h *nestedHost) Ask(ctx context.Context, q artifact.Question) (artifact.Reply, error) {
+	r := h.responses.Load()
+	switch {
+	case r == nil || q.Module.Path != utilPath || q.Op == artifact.OpQuery:
+		return h.Upstream.Ask(ctx, q)
+	case q.Op == artifact.OpList:
+		return fetchtest.Reply(q, r.list, r.listErr)
 	}
-	return h.Upstream.Versions(ctx, path)
-}
-
-func (h *nestedHost) Latest(ctx context.Context, path string) ([]byte, error) {
-	if r := h.responses.Load(); r != nil && path == utilPath {
-		return nil, r.latestErr
-	}
-	return h.Upstream.Latest(ctx, path)
+	return fetchtest.Reply(q, "", r.latestErr)
 }
 
 // set changes the responses, and lets the caches expire. With nil, utilPath is a module.

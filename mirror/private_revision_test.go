@@ -1,8 +1,6 @@
 package mirror_test
 
 import (
-	"context"
-	"io"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -14,18 +12,15 @@ import (
 	"modmirror/mirror/mirrortest/rig"
 )
 
-// resolving is a source that resolves a version before each fetch, as git repositories do.
+// resolving counts how often a version is opened. A git source would resolve its tag each time.
 type resolving struct {
 	fetch.Upstream
 	resolved atomic.Int32
 }
 
-func (s *resolving) Fetch(ctx context.Context, m module.Version, k artifact.Kind, _ *artifact.Resume,
-	accept func(io.Reader, int64, string) error) error {
-	if _, err := artifact.Pinned(ctx, func() (int32, error) { return s.resolved.Add(1), nil }); err != nil {
-		return err
-	}
-	return s.Upstream.Fetch(ctx, m, k, nil, accept)
+func (s *resolving) Open(m module.Version) artifact.Revision {
+	s.resolved.Add(1)
+	return s.Upstream.Open(m)
 }
 
 // The info, go.mod and zip of a new private version come from one revision of the source.

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth/private"
@@ -60,19 +61,11 @@ func TestModuleWithoutTagsCanStillBeInstalled(t *testing.T) {
 	}
 }
 
-// headHost is a [TagHost] whose @latest is a commit once it has no tags.
-type headHost struct{ *rig.TagHost }
-
 const headCommit = "v0.0.0-20200101000000-999999999999"
-
-func (h headHost) Versions(ctx context.Context, path string) ([]byte, error) {
-	list, err := h.TagHost.Versions(ctx, path)
-	return artifact.FormatList(artifact.ParseList(list, path)), err
-}
 
 func TestListStoresTheCommitThatReplacesAllTags(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g, h := rig.NewTagRig(t, nil, func(c *rig.Setup) { c.Upstream = headHost{c.Upstream.(*rig.TagHost)} })
+		g, h := rig.NewTagRig(t, nil)
 		g.Up.Add(rig.SecretV.Path + "@" + headCommit + "\n-- a.go --\n")
 
 		h.SetTags(headCommit + "=9")
@@ -145,8 +138,11 @@ func TestNoCacheKeepsNotes(t *testing.T) {
 // commitless is a [TagHost] whose @latest names no commit, like that of a proxy for uploads.
 type commitless struct{ *rig.TagHost }
 
-func (commitless) Latest(context.Context, string) ([]byte, error) {
-	return []byte(`{"Version":"v1.90.0"}`), nil
+func (h commitless) Ask(ctx context.Context, q artifact.Question) (artifact.Reply, error) {
+	if q.Op != artifact.OpLatest {
+		return h.TagHost.Ask(ctx, q)
+	}
+	return artifact.Reply{Info: artifact.RevInfo{Version: "v1.90.0"}, AsOf: time.Now()}, nil
 }
 
 func TestListStoresNoTagThroughAnotherMirror(t *testing.T) {

@@ -2,7 +2,6 @@ package mirror_test
 
 import (
 	"context"
-	"io"
 	"net/http"
 	"strings"
 	"sync/atomic"
@@ -38,19 +37,23 @@ func (f *flaky) fault() error {
 // wrap is an option of a rig or a bench.
 func (f *flaky) wrap(c *rig.Setup) { f.Upstream, c.Upstream = c.Upstream, f }
 
-func (f *flaky) Fetch(ctx context.Context, m module.Version, k artifact.Kind, _ *artifact.Resume,
-	accept func(io.Reader, int64, string) error) error {
-	if err := f.fault(); err != nil {
-		return err
-	}
-	return f.Upstream.Fetch(ctx, m, k, nil, accept)
+func (f *flaky) Open(m module.Version) artifact.Revision {
+	return artifact.RevisionFunc(func(ctx context.Context, k artifact.Kind, _ *artifact.Resume,
+		accept artifact.AcceptFunc) error {
+		if err := f.fault(); err != nil {
+			return err
+		}
+		return f.Upstream.Open(m).Fetch(ctx, k, nil, accept)
+	})
 }
 
-func (f *flaky) Versions(ctx context.Context, path string) ([]byte, error) {
-	if err := f.fault(); err != nil {
-		return nil, err
+func (f *flaky) Ask(ctx context.Context, q artifact.Question) (artifact.Reply, error) {
+	if q.Op == artifact.OpList {
+		if err := f.fault(); err != nil {
+			return artifact.Reply{}, err
+		}
 	}
-	return f.Upstream.Versions(ctx, path)
+	return f.Upstream.Ask(ctx, q)
 }
 
 func TestPassingFaultFailsNoRequest(t *testing.T) {

@@ -36,7 +36,11 @@ type Request struct {
 	OnlyHeld   bool           // with CachedOnly: a list or @latest has only versions whose zips are stored
 	Tagged     bool           // the caller only reads git tags: store none, and answer OpLatest with the highest
 	Async      bool           // the caller needs only the bytes, so a node may commit them later
+	ForGo      bool           // see [Question.ForGo]
 }
+
+// Question returns what a source is asked for r, which must not be for an artifact.
+func (r Request) Question() Question { return Question{Op: r.Op, Module: r.Module, ForGo: r.ForGo} }
 
 // Answer is the upstream's answer to a list, @latest or query, as one node passes it to another.
 type Answer struct {

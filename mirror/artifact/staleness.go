@@ -1,10 +1,6 @@
 package artifact
 
-import (
-	"context"
-	"errors"
-	"sync/atomic"
-)
+import "errors"
 
 // Staleness says why a list or an info may differ from the source's current response.
 type Staleness uint8
@@ -30,18 +26,3 @@ var ErrMayHaveMoved = errors.New("the branch may have moved")
 
 // MayHaveMoved adds [ErrMayHaveMoved] to an error, which keeps its text and class.
 func MayHaveMoved(err error) error { return WithText(errors.Join(err, ErrMayHaveMoved), err.Error()) }
-
-type stalenessKey struct{}
-
-// WithStaleness is like [WithAge], for the value that a source passes to [NoteStaleness].
-func WithStaleness(ctx context.Context) (context.Context, func() Staleness) {
-	noted := new(atomic.Uint32)
-	return context.WithValue(ctx, stalenessKey{}, noted), func() Staleness { return Staleness(noted.Load()) }
-}
-
-// NoteStaleness records the staleness of the response to the request that ctx belongs to.
-func NoteStaleness(ctx context.Context, s Staleness) {
-	if noted, ok := ctx.Value(stalenessKey{}).(*atomic.Uint32); ok {
-		noted.Store(uint32(s))
-	}
-}

@@ -69,13 +69,25 @@ func (s *Sources) AddCounters() {
 	}
 }
 
-// Fetch implements [Upstream].
-func (s *Sources) Fetch(ctx context.Context, m module.Version, k artifact.Kind, resume *artifact.Resume,
-	accept func(io.Reader, int64, string) error) error {
-	defer s.beginStep(ctx, m.Path).End()
+// Open implements [Upstream].
+func (s *Sources) Open(m module.Version) artifact.Revision {
+	return observedRevision{from: s.upstream.Open(m), sources: s, path: m.Path}
+}
+
+// observedRevision is a revision whose fetches are monitored.
+type observedRevision struct {
+	from    artifact.Revision
+	sources *Sources
+	path    string
+}
+
+// Fetch implements [artifact.Revision].
+func (r observedRevision) Fetch(ctx context.Context, k artifact.Kind, resume *artifact.Resume,
+	accept artifact.AcceptFunc) error {
+	defer r.sources.beginStep(ctx, r.path).End()
 
 	var acceptErr error
-	err := s.upstream.Fetch(ctx, m, k, resume, func(body io.Reader, size int64, source string) error {
+	err := r.from.Fetch(ctx, k, resume, func(body io.Reader, size int64, source string) error {
 		acceptErr = accept(body, size, source)
 		return acceptErr
 	})
@@ -85,28 +97,18 @@ func (s *Sources) Fetch(ctx context.Context, m module.Version, k artifact.Kind, 
 		// failure of the source.
 		return err
 	}
-	return s.observe(ctx, m.Path, err)
+	return r.sources.observe(ctx, r.path, err)
 }
 
-// Versions implements [Upstream].
-func (s *Sources) Versions(ctx context.Context, path string) ([]byte, error) {
-	defer s.beginStep(ctx, path).End()
-	b, err := s.upstream.Versions(ctx, path)
-	return b, s.observe(ctx, path, err)
-}
+// Ask implements [Upstream].
+func (s *Sources) Ask(ctx context.Context, q artifact.Question) (artifact.Reply, error) {
+	defer s.beginStep(ctx, q.Module.Path).End()
 
-// Latest implements [Upstream].
-func (s *Sources) Latest(ctx context.Context, path string) ([]byte, error) {
-	defer s.beginStep(ctx, path).End()
-	b, err := s.upstream.Latest(ctx, path)
-	return b, s.observe(ctx, path, err)
-}
-
-// Query implements [Upstream].
-func (s *Sources) Query(ctx context.Context, path, query string) ([]byte, error) {
-	defer s.beginStep(ctx, path).End()
-	b, err := s.upstream.Query(ctx, path, query)
-	return b, s.observe(ctx, path, err)
+	reply, err := s.upstream.Ask(ctx, q)
+	if artifact.IsInvalidReply(err) { // like a rejected download, this is no failure of the source
+		return reply, err
+	}
+	return reply, s.observe(ctx, q.Module.Path, err)
 }
 
 // beginStep begins the wait for the source of a module.

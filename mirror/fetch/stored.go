@@ -106,7 +106,7 @@ func (f *Fetcher) FetchRest(ctx context.Context, man artifact.Manifest, resume *
 	if err := cmp.Or(f.config.Guard.MayStore(ctx, man, artifact.Zip), f.checkHasSource(man, artifact.Zip)); err != nil {
 		return err
 	}
-	return f.config.Upstream.Fetch(ctx, man.Module, artifact.Zip, resume, accept)
+	return f.config.Upstream.Open(man.Module).Fetch(ctx, artifact.Zip, resume, accept)
 }
 
 // Cached returns the subset of the given versions that can be served without the upstream. With

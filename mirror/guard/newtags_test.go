@@ -2,7 +2,6 @@ package guard_test
 
 import (
 	"context"
-	"io"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -40,12 +39,14 @@ func TestDeniedCommitIsNotServedUnderATagJustPushed(t *testing.T) {
 // withholdingHost refuses to deliver wrongTag, as the git source does for a removed commit.
 type withholdingHost struct{ *rig.TagHost }
 
-func (h withholdingHost) Fetch(ctx context.Context, mv module.Version, k artifact.Kind, _ *artifact.Resume,
-	accept func(io.Reader, int64, string) error) error {
-	if mv == wrongTag {
-		return artifact.ErrWithheld
-	}
-	return h.TagHost.Fetch(ctx, mv, k, nil, accept)
+func (h withholdingHost) Open(mv module.Version) artifact.Revision {
+	return artifact.RevisionFunc(func(ctx context.Context, k artifact.Kind, _ *artifact.Resume,
+		accept artifact.AcceptFunc) error {
+		if mv == wrongTag {
+			return artifact.ErrWithheld
+		}
+		return h.TagHost.Open(mv).Fetch(ctx, k, nil, accept)
+	})
 }
 
 func TestWithheldTagLeavesTheListOfAnOldName(t *testing.T) {

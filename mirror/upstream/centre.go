@@ -2,7 +2,6 @@ package upstream
 
 import (
 	"bytes"
-	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -54,8 +53,8 @@ func OpenCentre(rawURL string, bearer func() string, modules *private.List, c Co
 }
 
 // addCentreHeaders tells the centre what the URL of a request does not show.
-func addCentreHeaders(ctx context.Context, h http.Header, q request) {
-	if strings.HasSuffix(q.path, "/@latest") || q.kind == "list" && !artifact.IsGoList(ctx) {
+func addCentreHeaders(h http.Header, q request) {
+	if strings.HasSuffix(q.path, "/@latest") || q.kind == "list" && !q.forGo {
 		h.Set(artifact.TaggedHeader, "true")
 	}
 	if q.kind == "query" {

@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/mod/module"
+
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth/private"
 	"modmirror/mirror/base/credential"
@@ -90,6 +92,27 @@ func TestBalancerThatEchoesRequestIDIsNotThePrimary(t *testing.T) {
 
 	if _, err := listAtPrimary(t, balancer.URL, "build-7"); !errors.Is(err, artifact.ErrUnavailable) {
 		t.Errorf("got %v, want an outage", err)
+	}
+}
+
+func TestOnlyAListForGoLetsTheCentreStore(t *testing.T) {
+	for _, forGo := range []bool{false, true} {
+		centre := roundTrip(func(r *http.Request) (*http.Response, error) {
+			if isTagged := r.Header.Get(artifact.TaggedHeader) != ""; isTagged == forGo {
+				t.Errorf("with ForGo = %v, the request has the header %v", forGo, r.Header)
+			}
+			return &http.Response{StatusCode: 200, Header: http.Header{artifact.StaleHeader: {"true"}}, Body: http.NoBody}, nil
+		})
+		_, r, err := OpenCentre("https://a.example", func() string { return "" }, new(private.List), Config{Transport: centre})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer r.Close()
+
+		q := artifact.Question{Op: artifact.OpList, Module: module.Version{Path: "example.com/m"}, ForGo: forGo}
+		if reply, err := r.Ask(t.Context(), q); err != nil || reply.Staleness != artifact.Relayed {
+			t.Errorf("a stale list: %+v, %v", reply, err)
+		}
 	}
 }
 

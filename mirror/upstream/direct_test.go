@@ -100,7 +100,7 @@ func TestDirect(t *testing.T) {
 	}
 	for _, l := range []*List{alone, second} {
 		for range failuresBeforeProbe {
-			if err := l.Fetch(t.Context(), module.Version{Path: "go.example.test/broken", Version: "v1.0.0"}, artifact.Zip, nil, nil); !errors.Is(err, artifact.ErrUnavailable) {
+			if err := l.Open(module.Version{Path: "go.example.test/broken", Version: "v1.0.0"}).Fetch(t.Context(), artifact.Zip, nil, nil); !errors.Is(err, artifact.ErrUnavailable) {
 				t.Errorf("%v: a zip: %v", l, err)
 			}
 		}
@@ -189,7 +189,7 @@ func TestDirectBehindFirewall(t *testing.T) {
 			}
 		}
 		zip := func() error {
-			return l.Fetch(t.Context(), module.Version{Path: "a.test/z", Version: "v1.0.0"}, artifact.Zip, nil, nil)
+			return l.Open(module.Version{Path: "a.test/z", Version: "v1.0.0"}).Fetch(t.Context(), artifact.Zip, nil, nil)
 		}
 
 		list("a.test/m", first, false)

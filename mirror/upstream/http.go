@@ -30,7 +30,7 @@ type httpSource struct {
 	private   bool
 	isPrimary bool // the source is the primary mirror of this edge
 	// addHeaders adds to the header of each request. It may be nil.
-	addHeaders func(ctx context.Context, h http.Header, q request)
+	addHeaders func(h http.Header, q request)
 	// statusError classifies a response whose status is not 200.
 	statusError func(source, url string, resp *http.Response, body io.Reader, login credential.Login) *Error
 

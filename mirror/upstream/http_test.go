@@ -245,7 +245,7 @@ func TestBrokenBodies(t *testing.T) {
 		}
 		// The source's error is returned even if the callback returns a different one.
 		if !strings.HasPrefix(name, "no answer") {
-			err = parse(t, bad.URL(), Config{}).Fetch(t.Context(), m, artifact.Zip, nil, func(body io.Reader, _ int64, _ string) error {
+			err = parse(t, bad.URL(), Config{}).Open(m).Fetch(t.Context(), artifact.Zip, nil, func(body io.Reader, _ int64, _ string) error {
 				io.Copy(io.Discard, body)
 				return artifact.ErrVerification
 			})
@@ -277,7 +277,7 @@ func TestNetworkTimeout(t *testing.T) {
 // A body whose declared size is too large never reaches the callback.
 func TestTooLargeIsNotAccepted(t *testing.T) {
 	l := parse(t, "https://a.example", Config{Transport: answer200("", artifact.MaxZip+1)})
-	err := l.Fetch(t.Context(), anyModule, artifact.Zip, nil, func(io.Reader, int64, string) error {
+	err := l.Open(anyModule).Fetch(t.Context(), artifact.Zip, nil, func(io.Reader, int64, string) error {
 		t.Error("accept is called")
 		return nil
 	})
@@ -308,7 +308,7 @@ func TestRedirectsByName(t *testing.T) {
 			}
 			return &http.Response{StatusCode: 200, Body: http.NoBody}, nil
 		})})
-		if _, err := l.Latest(t.Context(), anyModule.Path); ok != (err == nil) || ok != (n == 2) {
+		if _, err := l.Versions(t.Context(), anyModule.Path); ok != (err == nil) || ok != (n == 2) {
 			t.Errorf("%s: %d requests, %v", location, n, err)
 		}
 	}
@@ -393,7 +393,7 @@ func TestSlowReaderIsNotIdle(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		err = l.Fetch(t.Context(), anyModule, artifact.Zip, nil, func(body io.Reader, _ int64, _ string) error {
+		err = l.Open(anyModule).Fetch(t.Context(), artifact.Zip, nil, func(body io.Reader, _ int64, _ string) error {
 			for range 3 {
 				time.Sleep(time.Hour)
 				if _, err := io.ReadFull(body, make([]byte, 1)); err != nil {
@@ -436,7 +436,7 @@ func TestStalls(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan error)
 		go func() {
-			done <- parse(t, u.URL(), Config{}).Fetch(ctx, m, artifact.Zip, nil, func(body io.Reader, _ int64, _ string) error {
+			done <- parse(t, u.URL(), Config{}).Open(m).Fetch(ctx, artifact.Zip, nil, func(body io.Reader, _ int64, _ string) error {
 				_, err := io.ReadAll(body)
 				return err
 			})
@@ -516,7 +516,7 @@ func TestConcurrencyIsBounded(t *testing.T) {
 		var wg sync.WaitGroup
 		zip := func() {
 			wg.Go(func() {
-				l.Fetch(ctx, anyModule, artifact.Zip, nil, func(io.Reader, int64, string) error { return nil })
+				l.Open(anyModule).Fetch(ctx, artifact.Zip, nil, func(io.Reader, int64, string) error { return nil })
 			})
 		}
 		for range 10 {
@@ -544,7 +544,7 @@ func TestConcurrencyIsBounded(t *testing.T) {
 				return err
 			},
 			"2 zips from this host are under way already": func(ctx context.Context) error {
-				return l.Fetch(ctx, anyModule, artifact.Zip, nil, func(io.Reader, int64, string) error { return nil })
+				return l.Open(anyModule).Fetch(ctx, artifact.Zip, nil, func(io.Reader, int64, string) error { return nil })
 			},
 		} {
 			// This must end before the two zips time out after 30 s and move on to the next entry.
@@ -578,9 +578,9 @@ func TestZipsWaitForTheirTurn(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 			defer cancel()
 			begin := time.Now()
-			go l.Fetch(ctx, anyModule, artifact.Zip, nil, func(io.Reader, int64, string) error { time.Sleep(wait); return nil })
+			go l.Open(anyModule).Fetch(ctx, artifact.Zip, nil, func(io.Reader, int64, string) error { time.Sleep(wait); return nil })
 			synctest.Wait()
-			if err := l.Fetch(ctx, anyModule, artifact.Zip, nil, func(io.Reader, int64, string) error { return nil }); err != nil || time.Since(begin) != wait {
+			if err := l.Open(anyModule).Fetch(ctx, artifact.Zip, nil, func(io.Reader, int64, string) error { return nil }); err != nil || time.Since(begin) != wait {
 				t.Errorf("%s: after %v: %v", goproxy, time.Since(begin), err)
 			}
 		})
@@ -621,7 +621,7 @@ func TestSlotsComeBack(t *testing.T) {
 			u.Heal()
 			set()
 			fetch(t, l, m, artifact.Zip)
-			l.Fetch(t.Context(), m, artifact.Zip, nil, func(io.Reader, int64, string) error { return artifact.ErrVerification })
+			l.Open(m).Fetch(t.Context(), artifact.Zip, nil, func(io.Reader, int64, string) error { return artifact.ErrVerification })
 		}
 	}
 	u.Heal()

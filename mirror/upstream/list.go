@@ -1,6 +1,7 @@
 package upstream
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -161,6 +162,17 @@ func (l *List) String() string {
 // Entries returns the proxies, in order.
 func (l *List) Entries() []*Entry { return slices.Clone(l.entries) }
 
+// Open returns a version whose files come from the list's entries. With "direct", each attempt
+// resolves the version anew, because the checksum database fixes a public module's content.
+func (l *List) Open(m module.Version) artifact.Revision { return listRevision{list: l, module: m} }
+
+// listRevision is a version at the entries of a list.
+type listRevision struct {
+	list   *List
+	module module.Version
+	files  *git.Files // nil unless the list is a private git source
+}
+
 // Fetch downloads an artifact and passes it to the accept callback. It tries the entries in order
 // until the callback succeeds.
 //
@@ -173,15 +185,16 @@ func (l *List) Entries() []*Entry { return slices.Clone(l.entries) }
 //
 // If resume is not nil, Fetch requests only the bytes that the caller lacks, and continues a broken
 // download for as long as it makes progress. size is still that of the whole file.
-func (l *List) Fetch(ctx context.Context, m module.Version, k artifact.Kind, resume *artifact.Resume,
-	accept func(body io.Reader, size int64, source string) error) error {
+func (r listRevision) Fetch(ctx context.Context, k artifact.Kind, resume *artifact.Resume,
+	accept artifact.AcceptFunc) error {
+	l, m := r.list, r.module
 	path, err := escape(m.Path, m.Version, "."+k.String())
 	if err != nil {
 		return err
 	}
 
 	q := request{kind: k.String(), path: path, limit: k.Limit(), rejectHTML: k == artifact.Info, module: m}
-	q.resume = resume
+	q.resume, q.files = resume, r.files
 
 	attempt := func(ctx context.Context, q request) error {
 		const verified = true // accept checks the content
@@ -195,28 +208,64 @@ func (l *List) Fetch(ctx context.Context, m module.Version, k artifact.Kind, res
 // IsDirect reports whether all modules come from their git hosts. A nil List returns false.
 func (l *List) IsDirect() bool { return l != nil && len(l.entries) > 0 && l.entries[0].direct }
 
-// Versions returns the body of path's /@v/list.
-func (l *List) Versions(ctx context.Context, path string) ([]byte, error) {
-	return l.read(ctx, "list", path, "/@v/list", maxList)
-}
-
-// Latest returns the body of path's /@latest.
-func (l *List) Latest(ctx context.Context, path string) ([]byte, error) {
-	return l.read(ctx, "latest", path, "/@latest", artifact.MaxInfo)
-}
-
-// Query resolves a branch, tag, commit or version prefix and returns the resulting .info file.
-func (l *List) Query(ctx context.Context, path, query string) ([]byte, error) {
-	v, err := module.EscapeVersion(query)
+// Ask requests a list, @latest or a query from the entries in order, and parses the first response.
+// After "not found" from git, the reply has the time of that result.
+func (l *List) Ask(ctx context.Context, q artifact.Question) (artifact.Reply, error) {
+	req, err := requestFor(q)
 	if err != nil {
-		return nil, fmt.Errorf("%w: %w", err, fs.ErrNotExist)
+		return artifact.Reply{}, err
 	}
 
-	b, err := l.read(ctx, "query", path, "/@v/"+v+".info", artifact.MaxInfo)
-	if isRejection(err) {
+	var header http.Header
+	var asOf time.Time
+	req.header, req.asOf = &header, &asOf
+
+	body, err := l.read(ctx, req)
+	if q.Op == artifact.OpQuery && isRejection(err) {
 		err = artifact.MayHaveMoved(err)
 	}
-	return b, err
+	if err != nil {
+		return artifact.Reply{AsOf: asOf}, err
+	}
+
+	reply, err := artifact.ParseReply(q, body, cmp.Or(asOf, time.Now()))
+	if err != nil {
+		return artifact.Reply{}, err
+	}
+
+	// Another mirror has an outage. Its answer must expire at once, or new versions would stay
+	// hidden here afterwards.
+	if header.Get(artifact.StaleHeader) == "true" {
+		reply.Staleness = artifact.Relayed
+	}
+	return reply, nil
+}
+
+// requestFor returns the request that asks q. An invalid module path or query is reported as
+// [fs.ErrNotExist].
+func requestFor(q artifact.Question) (request, error) {
+	req := request{limit: artifact.MaxInfo, rejectHTML: true, module: module.Version{Path: q.Module.Path}}
+
+	var file string
+	switch q.Op {
+	case artifact.OpList:
+		req.kind, req.limit, req.forGo, file = "list", maxList, q.ForGo, "/@v/list"
+	case artifact.OpLatest:
+		req.kind, file = "latest", "/@latest"
+	default:
+		query, err := module.EscapeVersion(q.Module.Version)
+		if err != nil {
+			return request{}, fmt.Errorf("%w: %w", err, fs.ErrNotExist)
+		}
+		req.kind, file = "query", "/@v/"+query+".info"
+	}
+
+	path, err := module.EscapePath(q.Module.Path)
+	if err != nil {
+		return request{}, fmt.Errorf("%w: %w", err, fs.ErrNotExist)
+	}
+	req.path = "/" + path + file
+	return req, nil
 }
 
 // escape returns the URL path for one of a version's files. An invalid module path or version is
@@ -233,26 +282,13 @@ func escape(path, version, ext string) (string, error) {
 	return "/" + p + "/@v/" + v + ext, nil
 }
 
-// read returns the body of a small file below a module path.
-func (l *List) read(ctx context.Context, kind, path, file string, limit int64) (b []byte, err error) {
-	p, err := module.EscapePath(path)
-	if err != nil {
-		return nil, fmt.Errorf("%w: %w", err, fs.ErrNotExist)
-	}
-
-	q := request{kind: kind, path: "/" + p + file, limit: limit, rejectHTML: true, module: module.Version{Path: path}}
-	q.header = new(http.Header)
+// read returns the body of a small file.
+func (l *List) read(ctx context.Context, q request) (b []byte, err error) {
 	const verified = false
 	err = l.tryEntries(ctx, q, verified, func(_ *Entry, body io.Reader, _ int64) (err error) {
 		b, err = fairshare.ReadAll(ctx, body)
 		return err
 	})
-
-	// Another mirror has an outage. Its answer must expire at once, or new versions would stay
-	// hidden here afterwards.
-	if q.header.Get(artifact.StaleHeader) == "true" {
-		artifact.NoteStaleness(ctx, artifact.Relayed)
-	}
 	return b, err
 }
 

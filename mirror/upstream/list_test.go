@@ -50,7 +50,7 @@ func parse(t *testing.T, goproxy string, c Config) *List {
 // fetch fetches without any check.
 func fetch(t *testing.T, l *List, m module.Version, k artifact.Kind) (b []byte, err error) {
 	t.Helper()
-	err = l.Fetch(t.Context(), m, k, nil, func(body io.Reader, _ int64, _ string) (err error) {
+	err = l.Open(m).Fetch(t.Context(), k, nil, func(body io.Reader, _ int64, _ string) (err error) {
 		b, err = io.ReadAll(body)
 		return err
 	})
@@ -121,7 +121,7 @@ func TestDeclaredSizeAndSourceAreTold(t *testing.T) {
 	u.Unsized(m, artifact.Mod)
 	l := parse(t, u.URL(), Config{})
 	for k, want := range map[artifact.Kind]int64{artifact.Zip: int64(len(u.Artifact(m, artifact.Zip))), artifact.Mod: -1} {
-		err := l.Fetch(t.Context(), m, k, nil, func(body io.Reader, size int64, source string) error {
+		err := l.Open(m).Fetch(t.Context(), k, nil, func(body io.Reader, size int64, source string) error {
 			if size != want || source != u.URL() {
 				t.Errorf("accept of the %v gets size %d and source %s, want %d and %s", k, size, source, want, u.URL())
 			}
@@ -236,7 +236,7 @@ func TestRefusalGoesOnAndIsTheResult(t *testing.T) {
 		for _, sep := range []string{",", "|"} {
 			var log bytes.Buffer
 			l := parse(t, liar.URL()+sep+second.URL(), Config{Log: slog.New(slog.NewTextHandler(&log, nil))})
-			if err := l.Fetch(t.Context(), m, artifact.Mod, nil, check); err != nil {
+			if err := l.Open(m).Fetch(t.Context(), artifact.Mod, nil, check); err != nil {
 				t.Errorf("a good source after %q: %v", sep, err)
 			}
 			if !strings.Contains(log.String(), "level=WARN") || !strings.Contains(log.String(), liar.URL()) {
@@ -244,7 +244,7 @@ func TestRefusalGoesOnAndIsTheResult(t *testing.T) {
 			}
 			for _, status := range []int{404, 503, 403} {
 				second.Status("/", status, "", "Retry-After", "1")
-				err := l.Fetch(t.Context(), m, artifact.Mod, nil, check)
+				err := l.Open(m).Fetch(t.Context(), artifact.Mod, nil, check)
 				checkMatches(t, fmt.Sprintf("%d after a refusal", status), err, map[error]string{artifact.ErrVerification: "refused", artifact.ErrMalformed: "malformed"}[verdict])
 				if err != nil && !strings.Contains(err.Error(), "from "+liar.URL()) {
 					t.Errorf("the evidence is lost: %v", err)
@@ -254,7 +254,7 @@ func TestRefusalGoesOnAndIsTheResult(t *testing.T) {
 		}
 	}
 	second.Tamper(m, artifact.Mod, func([]byte) []byte { return []byte("evil, too") })
-	err := parse(t, liar.URL()+","+second.URL(), Config{}).Fetch(t.Context(), m, artifact.Mod, nil, func(_ io.Reader, _ int64, source string) error {
+	err := parse(t, liar.URL()+","+second.URL(), Config{}).Open(m).Fetch(t.Context(), artifact.Mod, nil, func(_ io.Reader, _ int64, source string) error {
 		return fmt.Errorf("from %s: %w", source, artifact.ErrVerification)
 	})
 
@@ -262,7 +262,7 @@ func TestRefusalGoesOnAndIsTheResult(t *testing.T) {
 		t.Errorf("of two refusals the first is lost: %v", err)
 	}
 	second.Status("/", 404, "")
-	err = parse(t, second.URL()+","+liar.URL()+",off", Config{}).Fetch(t.Context(), m, artifact.Mod, nil, func(io.Reader, int64, string) error { return artifact.ErrVerification })
+	err = parse(t, second.URL()+","+liar.URL()+",off", Config{}).Open(m).Fetch(t.Context(), artifact.Mod, nil, func(io.Reader, int64, string) error { return artifact.ErrVerification })
 	checkMatches(t, "refused between 404 and off", err, "refused")
 }
 
@@ -352,13 +352,13 @@ func TestAcceptsOwnErrorEndsTheWalk(t *testing.T) {
 	b, _ := start(t)
 	l := parse(t, a.URL()+"|"+b.URL(), Config{})
 	full := errors.New("disk full")
-	err := l.Fetch(t.Context(), m, artifact.Zip, nil, func(io.Reader, int64, string) error { return full })
+	err := l.Open(m).Fetch(t.Context(), artifact.Zip, nil, func(io.Reader, int64, string) error { return full })
 	if !errors.Is(err, full) {
 		t.Errorf("Fetch = %v, want %v", err, full)
 	}
 	// A missing local directory is not a missing module.
 	_, missing := os.Open(filepath.Join(t.TempDir(), "x"))
-	err = l.Fetch(t.Context(), m, artifact.Zip, nil, func(io.Reader, int64, string) error { return missing })
+	err = l.Open(m).Fetch(t.Context(), artifact.Zip, nil, func(io.Reader, int64, string) error { return missing })
 	checkMatches(t, "accept lacks a file", err, "unavailable")
 	if n := b.Count(zipPath); n != 0 {
 		t.Errorf("the second was asked %d times", n)

@@ -2,12 +2,13 @@ package upstream
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"slices"
-	"strings"
+	"time"
 
 	"golang.org/x/mod/module"
 
@@ -50,9 +51,15 @@ func (p *Private) OldProxy() string {
 	return p.old.String()
 }
 
-// OldVersions returns the versions that the old proxy lists for a module. There must be an old proxy.
+// OldVersions returns the old proxy's list of a module, with its pseudo-versions. There must be an old
+// proxy.
 func (p *Private) OldVersions(ctx context.Context, path string) ([]byte, error) {
-	list, err := p.old.Versions(ctx, path)
+	req, err := requestFor(artifact.Question{Op: artifact.OpList, Module: module.Version{Path: path}})
+	if err != nil {
+		return nil, err
+	}
+
+	list, err := p.old.read(ctx, req)
 	if artifact.IsDefinitelyAbsent(err) {
 		return nil, nil
 	}
@@ -65,79 +72,68 @@ func (p *Private) CheckOldRedirect(ctx context.Context, path string) error {
 	_, pathMajor, _ := module.SplitPathVersion(path)
 	unknown := module.Version{Path: path, Version: module.ZeroPseudoVersion(module.PathMajorPrefix(pathMajor))}
 
-	err := p.old.Fetch(ctx, unknown, artifact.Zip, nil, func(io.Reader, int64, string) error { return nil })
+	err := p.old.Open(unknown).Fetch(ctx, artifact.Zip, nil, func(io.Reader, int64, string) error { return nil })
 	if e, ok := errors.AsType[*Error](err); ok && egress.IsRedirect(e.Status) {
 		return err
 	}
 	return nil
 }
 
-// Fetch is like [List.Fetch], but chooses between the old proxy and git. All fetches that share an
-// [artifact.WithPin] context use the same source.
-func (p *Private) Fetch(ctx context.Context, m module.Version, k artifact.Kind, resume *artifact.Resume,
-	accept func(body io.Reader, size int64, source string) error) error {
-	if p.old == nil {
-		return p.List.Fetch(ctx, m, k, resume, accept)
+// Open returns a version whose files all come from the old proxy, or all from one commit.
+func (p *Private) Open(m module.Version) artifact.Revision {
+	current := listRevision{list: p.List, module: m}
+	if p.git != nil {
+		current.files = p.git.Open(m)
 	}
 
-	from, err := artifact.Pinned(ctx, func() (choice, error) { return p.choose(ctx, m) })
+	if p.old == nil {
+		return current
+	}
+	return &migratingRevision{old: p.old.Open(m), git: current}
+}
+
+// migratingRevision is a version that may be at the old proxy or in git. The first fetch chooses one.
+type migratingRevision struct {
+	old, git artifact.Revision
+	chosen   artifact.Pin[artifact.Revision]
+}
+
+// Fetch implements [artifact.Revision].
+func (r *migratingRevision) Fetch(ctx context.Context, k artifact.Kind, resume *artifact.Resume,
+	accept artifact.AcceptFunc) error {
+	from, err := r.chosen.Get(ctx, func() (artifact.Revision, error) { return r.choose(ctx) })
 	if err != nil {
 		return err
 	}
-	return from.list.Fetch(pinnedContext{Context: ctx, pin: from.pin}, m, k, resume, accept)
-}
-
-// choice records whether a version is fetched from the old proxy or from git.
-type choice struct {
-	list *List
-	// pin is a separate [artifact.WithPin] context in which package git can record the resolved
-	// commit. Such a context holds only one value, and the caller's context already holds this
-	// choice.
-	pin context.Context
-}
-
-// pinnedContext wraps a context, overriding its [artifact.WithPin] value with the one in the pin
-// field.
-type pinnedContext struct {
-	context.Context
-	pin context.Context
-}
-
-func (c pinnedContext) Value(key any) any {
-	if v := c.pin.Value(key); v != nil {
-		return v
-	}
-	return c.Context.Value(key)
+	return from.Fetch(ctx, k, resume, accept)
 }
 
 // choose selects the old proxy if it has the version's zip, and git otherwise. It tests for the zip
 // because a proxy may have only the go.mod, and the .info must describe where the zip came from.
-func (p *Private) choose(ctx context.Context, m module.Version) (choice, error) {
-	pin := artifact.WithPin(context.Background())
-	err := p.old.Fetch(ctx, m, artifact.Zip, nil, func(io.Reader, int64, string) error { return nil })
+func (r *migratingRevision) choose(ctx context.Context) (artifact.Revision, error) {
+	err := r.old.Fetch(ctx, artifact.Zip, nil, func(io.Reader, int64, string) error { return nil })
 	if !artifact.IsDefinitelyAbsent(err) {
-		return choice{list: p.old.List, pin: pin}, oldProxyError(err)
+		return r.old, oldProxyError(err)
 	}
 
-	fromGit := choice{list: p.List, pin: pin}
-	oldMod, err := p.old.goMod(ctx, m)
+	oldMod, err := readGoMod(ctx, r.old)
 	if artifact.IsDefinitelyAbsent(err) {
-		return fromGit, nil
+		return r.git, nil
 	}
 	if err != nil {
-		return choice{}, oldProxyError(err)
+		return nil, oldProxyError(err)
 	}
 
-	mod, err := p.goMod(pinnedContext{Context: ctx, pin: pin}, m)
+	mod, err := readGoMod(ctx, r.git)
 	if artifact.IsAbsent(err) || err == nil && !bytes.Equal(mod, oldMod) {
 		err = fmt.Errorf("the old proxy has the go.mod of this version but no zip, and git does not have the same go.mod; "+
 			"the operator must import the version, or restore its tag: %w", artifact.ErrUnavailable)
 	}
-	return fromGit, err
+	return r.git, err
 }
 
-func (l *List) goMod(ctx context.Context, m module.Version) (b []byte, err error) {
-	err = l.Fetch(ctx, m, artifact.Mod, nil, func(body io.Reader, _ int64, _ string) (err error) {
+func readGoMod(ctx context.Context, from artifact.Revision) (b []byte, err error) {
+	err = from.Fetch(ctx, artifact.Mod, nil, func(body io.Reader, _ int64, _ string) (err error) {
 		b, err = fairshare.ReadAll(ctx, body)
 		return err
 	})
@@ -155,25 +151,42 @@ func oldProxyError(err error) error {
 	return fmt.Errorf("the old proxy must respond before git is queried: %w", err)
 }
 
-// Versions returns the merged version lists of the source and of its old proxy.
-func (p *Private) Versions(ctx context.Context, path string) ([]byte, error) {
-	if p.old == nil {
-		return p.List.Versions(ctx, path)
+// Ask is like [List.Ask], but also consults the old proxy.
+func (p *Private) Ask(ctx context.Context, q artifact.Question) (artifact.Reply, error) {
+	switch {
+	case p.old == nil:
+		return p.List.Ask(ctx, q)
+	case q.Op == artifact.OpList:
+		return p.mergeLists(ctx, q)
+	}
+	return p.gitFirst(ctx, q)
+}
+
+// mergeLists returns the versions of the old proxy and those of git.
+func (p *Private) mergeLists(ctx context.Context, q artifact.Question) (artifact.Reply, error) {
+	old, oldErr := p.old.Ask(ctx, q)
+	isNew := artifact.IsDefinitelyAbsent(oldErr)
+	if oldErr != nil && !isNew && !artifact.IsInvalidReply(oldErr) {
+		return artifact.Reply{}, oldProxyError(oldErr)
 	}
 
-	old, oldErr := p.old.Versions(ctx, path)
-	if oldErr != nil && !artifact.IsDefinitelyAbsent(oldErr) {
-		return nil, oldProxyError(oldErr)
+	tags, err := p.List.Ask(ctx, q)
+	switch {
+	case isNew:
+		return tags, err
+	case err != nil && !isMissingInGit(err):
+		return artifact.Reply{}, err
+	case oldErr != nil:
+		return artifact.Reply{}, oldErr
 	}
 
-	tags, err := p.List.Versions(ctx, path)
-	if err != nil && (oldErr != nil || !isMissingInGit(err)) {
-		return nil, err
-	}
-
-	lines := strings.FieldsFunc(string(old)+"\n"+string(tags), func(r rune) bool { return r == '\n' || r == '\r' })
-	slices.Sort(lines)
-	return []byte(strings.Join(append(slices.Compact(lines), ""), "\n")), nil
+	// Git lists no pseudo-versions, has no notes, and is never stale.
+	merged := old
+	merged.Versions = append(old.Versions, tags.Versions...)
+	artifact.SortVersions(merged.Versions)
+	merged.Versions = slices.Compact(merged.Versions)
+	merged.AsOf = cmp.Or(tags.AsOf, time.Now())
+	return merged, nil
 }
 
 // isMissingInGit reports whether err is a "not found" that allows falling back to the old proxy.
@@ -184,27 +197,22 @@ func isMissingInGit(err error) bool {
 	return artifact.IsAbsent(err) && !artifact.IsAbsentElsewhere(err) && !errors.Is(err, artifact.ErrPackageOfParent)
 }
 
-// Latest is like [List.Latest], but falls back to the old proxy if git has no such module.
-func (p *Private) Latest(ctx context.Context, path string) ([]byte, error) {
-	return p.gitFirst(func(l *List) ([]byte, error) { return l.Latest(ctx, path) })
-}
-
-// Query is like [List.Query], but falls back to the old proxy if git has no such revision.
-func (p *Private) Query(ctx context.Context, path, query string) ([]byte, error) {
-	return p.gitFirst(func(l *List) ([]byte, error) { return l.Query(ctx, path, query) })
-}
-
 // gitFirst queries git, and falls back to the old proxy on "not found". It is used for resolving
 // queries to versions, where only git reflects the latest push.
-func (p *Private) gitFirst(ask func(*List) ([]byte, error)) ([]byte, error) {
-	b, err := ask(p.List)
-	if p.old == nil || !isMissingInGit(err) {
-		return b, err
+func (p *Private) gitFirst(ctx context.Context, q artifact.Question) (artifact.Reply, error) {
+	fromGit, err := p.List.Ask(ctx, q)
+	if !isMissingInGit(err) {
+		return fromGit, err
 	}
 
-	b, oldErr := ask(p.old.List)
+	old, oldErr := p.old.Ask(ctx, q)
 	if artifact.IsDefinitelyAbsent(oldErr) {
-		return nil, err
+		return artifact.Reply{}, err
 	}
-	return b, artifact.NotAbsent(oldErr)
+	if oldErr != nil {
+		return artifact.Reply{}, artifact.NotAbsent(oldErr)
+	}
+
+	old.AsOf = cmp.Or(fromGit.AsOf, old.AsOf) // a push since then would replace this reply
+	return old, nil
 }

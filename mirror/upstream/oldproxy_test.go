@@ -6,6 +6,7 @@ import (
 	"io"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/mod/module"
@@ -22,9 +23,9 @@ const movedApp = "corp.example/team/app"
 
 // sourcesOf returns the source of each artifact of a version of movedApp: "old" or "git".
 func sourcesOf(t *testing.T, r *Router, version string) (all string, err error) {
-	ctx := artifact.WithPin(t.Context())
+	revision := r.Open(module.Version{Path: movedApp, Version: version})
 	for _, k := range []artifact.Kind{artifact.Info, artifact.Mod, artifact.Zip} {
-		err = r.Fetch(ctx, module.Version{Path: movedApp, Version: version}, k, nil, func(_ io.Reader, _ int64, source string) error {
+		err = revision.Fetch(t.Context(), k, nil, func(_ io.Reader, _ int64, source string) error {
 			all += map[bool]string{true: "git ", false: "old "}[strings.HasPrefix(source, "file:")]
 			return nil
 		})
@@ -99,6 +100,12 @@ func TestOldProxyBeforeGit(t *testing.T) {
 		if _, err := r.Latest(t.Context(), path); err != nil {
 			t.Errorf("@latest of %s: %v", path, err)
 		}
+	}
+
+	asked := time.Now()
+	list, err := r.Ask(t.Context(), artifact.Question{Op: artifact.OpList, Module: module.Version{Path: movedApp}})
+	if err != nil || list.AsOf.IsZero() || !list.AsOf.Before(asked) {
+		t.Errorf("a list from cached refs is as of %v, and was requested at %v: %v", list.AsOf, asked, err)
 	}
 	if _, err := r.Versions(t.Context(), "corp.example/team/none"); !artifact.IsAbsent(err) {
 		t.Errorf("a module that neither has: %v", err)

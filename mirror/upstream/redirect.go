@@ -27,7 +27,7 @@ func (s *httpSource) follow(ctx context.Context, q request, target *url.URL,
 			return nil, hop.Refuse(err)
 		}
 
-		req := &http.Request{Method: http.MethodGet, URL: hop.URL, Header: s.header(ctx, q)}
+		req := &http.Request{Method: http.MethodGet, URL: hop.URL, Header: s.header(q)}
 		var call *trace.Call
 		if s.isPrimary && hop.From == nil { // the ids must not follow a redirect
 			call = trace.BeginCall(ctx, trace.Primary, req.Header)
@@ -51,7 +51,7 @@ func (s *httpSource) follow(ctx context.Context, q request, target *url.URL,
 }
 
 // header returns the header of a request, without the credential.
-func (s *httpSource) header(ctx context.Context, q request) http.Header {
+func (s *httpSource) header(q request) http.Header {
 	h := http.Header{}
 	h.Set("User-Agent", s.config.UserAgent)
 	h.Set("Accept-Encoding", "identity")
@@ -60,7 +60,7 @@ func (s *httpSource) header(ctx context.Context, q request) http.Header {
 		h.Set(artifact.NotesHeader, "true")
 	}
 	if s.addHeaders != nil {
-		s.addHeaders(ctx, h, q)
+		s.addHeaders(h, q)
 	}
 	return h
 }

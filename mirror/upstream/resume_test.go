@@ -226,7 +226,7 @@ func TestPullSoonGetsItsTurnBack(t *testing.T) {
 				resume := &artifact.Resume{HasOtherSources: true, Offset: scriptedSize / 2}
 
 				began := time.Now()
-				err := l.Fetch(t.Context(), m, artifact.Zip, resume, discardInto(resume))
+				err := l.Open(m).Fetch(t.Context(), artifact.Zip, resume, discardInto(resume))
 				if took := time.Since(began); err == nil || took > latePause || c.source.requests != c.requests {
 					t.Errorf("got %v after %v and the requests %q, want an error within %v and %q",
 						err, took, c.source.requests, latePause, c.requests)
@@ -243,12 +243,12 @@ func TestThrottledPullMakesNoLateAttempt(t *testing.T) {
 		l := parse(t, "https://a.example", Config{Transport: source, RetryFor: retry.DefaultWindow})
 		m := module.Version{Path: "example.com/m", Version: "v1.0.0"}
 		resume := &artifact.Resume{HasOtherSources: true, Offset: scriptedSize / 2}
-		if err := l.Fetch(t.Context(), m, artifact.Zip, resume, discardInto(resume)); err == nil {
+		if err := l.Open(m).Fetch(t.Context(), artifact.Zip, resume, discardInto(resume)); err == nil {
 			t.Fatal("the source has responded with 429, but the pull succeeded")
 		}
 
 		before := source.requests
-		err := l.Fetch(t.Context(), m, artifact.Zip, resume, discardInto(resume))
+		err := l.Open(m).Fetch(t.Context(), artifact.Zip, resume, discardInto(resume))
 		if err == nil || source.requests != before {
 			t.Errorf("during the Retry-After: got %v and the requests %q, want an error and still %q", err, source.requests, before)
 		}
@@ -309,7 +309,7 @@ func downloadZip(ctx context.Context, l *List, path string, kept int64) error {
 	return retry.Loop{Window: retry.DefaultWindow, NoJitter: true}.Do(ctx, func(ctx context.Context) error {
 		m := module.Version{Path: path, Version: "v1.0.0"}
 		resume := &artifact.Resume{HasOtherSources: kept > 0, Offset: kept}
-		err := l.Fetch(ctx, m, artifact.Zip, resume, discardInto(resume))
+		err := l.Open(m).Fetch(ctx, artifact.Zip, resume, discardInto(resume))
 		if resume.HasOtherSources {
 			kept = resume.Offset
 		}

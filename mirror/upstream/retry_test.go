@@ -101,7 +101,8 @@ func TestBodyThatBeginsLate(t *testing.T) {
 		l := parse(t, "https://a.example", Config{RetryFor: retry.DefaultWindow, Transport: roundTrip(func(r *http.Request) (*http.Response, error) {
 			return &http.Response{StatusCode: 200, Header: http.Header{}, ContentLength: 1, Body: &dripping{r.Context(), 1, 20 * time.Second, 1}}, nil
 		})})
-		if took, err := repeat(t, l, "example.com/m"); err != nil || took > 36*time.Second {
+		// The body is one zero byte, which is found invalid only once it has arrived.
+		if took, err := repeat(t, l, "example.com/m"); !artifact.IsInvalidReply(err) || took > 36*time.Second {
 			t.Errorf("after %v: %v", took, err)
 		}
 	})

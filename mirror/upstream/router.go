@@ -3,7 +3,6 @@ package upstream
 import (
 	"context"
 	"fmt"
-	"io"
 	"sync"
 	"sync/atomic"
 
@@ -35,11 +34,8 @@ type Router struct {
 
 // moduleSource answers the requests of the GOPROXY protocol.
 type moduleSource interface {
-	Fetch(ctx context.Context, m module.Version, k artifact.Kind, resume *artifact.Resume,
-		accept func(io.Reader, int64, string) error) error
-	Versions(ctx context.Context, path string) ([]byte, error)
-	Latest(ctx context.Context, path string) ([]byte, error)
-	Query(ctx context.Context, path, query string) ([]byte, error)
+	Open(m module.Version) artifact.Revision
+	Ask(ctx context.Context, q artifact.Question) (artifact.Reply, error)
 }
 
 // NewRouter returns a Router without private sources; see [Router.Replace]. It takes ownership of
@@ -83,41 +79,24 @@ func (r *Router) entry(match string) *Private {
 	return nil
 }
 
-// Fetch calls [List.Fetch] on the module's source.
-func (r *Router) Fetch(ctx context.Context, m module.Version, k artifact.Kind, resume *artifact.Resume,
-	accept func(body io.Reader, size int64, source string) error) error {
+// Open opens a version at the module's source. If the path is refused, each fetch returns that error.
+func (r *Router) Open(m module.Version) artifact.Revision {
 	s, err := r.sourceFor(m.Path)
 	if err != nil {
-		return err
+		return artifact.RevisionFunc(func(context.Context, artifact.Kind, *artifact.Resume, artifact.AcceptFunc) error {
+			return err
+		})
 	}
-	return s.Fetch(ctx, m, k, resume, accept)
+	return s.Open(m)
 }
 
-// Versions calls [List.Versions] on the module's source.
-func (r *Router) Versions(ctx context.Context, path string) ([]byte, error) {
-	s, err := r.sourceFor(path)
+// Ask passes a question to the module's source.
+func (r *Router) Ask(ctx context.Context, q artifact.Question) (artifact.Reply, error) {
+	s, err := r.sourceFor(q.Module.Path)
 	if err != nil {
-		return nil, err
+		return artifact.Reply{}, err
 	}
-	return s.Versions(ctx, path)
-}
-
-// Latest calls [List.Latest] on the module's source.
-func (r *Router) Latest(ctx context.Context, path string) ([]byte, error) {
-	s, err := r.sourceFor(path)
-	if err != nil {
-		return nil, err
-	}
-	return s.Latest(ctx, path)
-}
-
-// Query calls [List.Query] on the module's source.
-func (r *Router) Query(ctx context.Context, path, query string) ([]byte, error) {
-	s, err := r.sourceFor(path)
-	if err != nil {
-		return nil, err
-	}
-	return s.Query(ctx, path, query)
+	return s.Ask(ctx, q)
 }
 
 // Pushed invalidates the cached data about a private repository after a git push. root is the

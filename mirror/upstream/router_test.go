@@ -76,7 +76,7 @@ func TestRouterKeepsSourcesApart(t *testing.T) {
 
 func (r *Router) fetch(t *testing.T, m module.Version) (b []byte, err error) {
 	t.Helper()
-	err = r.Fetch(t.Context(), m, artifact.Mod, nil, func(body io.Reader, _ int64, _ string) (err error) {
+	err = r.Open(m).Fetch(t.Context(), artifact.Mod, nil, func(body io.Reader, _ int64, _ string) (err error) {
 		b, err = io.ReadAll(body)
 		return err
 	})

@@ -19,6 +19,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/retry"
 	"modmirror/mirror/base/stall"
+	"modmirror/mirror/upstream/git"
 )
 
 // request describes one GET for a source.
@@ -38,6 +39,10 @@ type request struct {
 	module module.Version   // Version is set only for .info, go.mod and zip requests
 	resume *artifact.Resume // nil unless a broken download may continue
 	facts  rangeFacts
+
+	forGo bool       // see [artifact.Question]
+	asOf  *time.Time // if not nil, receives the time of the refs that a git source has used
+	files *git.Files // if not nil, a git source takes the file from here
 
 	// timeShare is how much of the remaining time this upstream may use, or 0 for no limit. It is
 	// ignored if lastResort is set.

@@ -61,7 +61,7 @@ func TestSlowBody(t *testing.T) {
 					t.Fatal(err)
 				}
 				begin := time.Now()
-				err = l.Fetch(t.Context(), anyModule, artifact.Zip, nil, func(body io.Reader, _ int64, _ string) error {
+				err = l.Open(anyModule).Fetch(t.Context(), artifact.Zip, nil, func(body io.Reader, _ int64, _ string) error {
 					_, err := io.Copy(io.Discard, body)
 					return err
 				})

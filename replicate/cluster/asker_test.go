@@ -13,6 +13,8 @@ import (
 	"sync"
 	"testing"
 
+	"golang.org/x/mod/module"
+
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/upstream"
 	"modmirror/replicate/peer"
@@ -133,7 +135,8 @@ func fromUpstream(t *testing.T, status int, contentType string) error {
 		t.Fatal(err)
 	}
 	defer l.Close()
-	if _, err = l.Versions(t.Context(), "example.com/m"); err == nil {
+	q := artifact.Question{Op: artifact.OpList, Module: module.Version{Path: "example.com/m"}}
+	if _, err = l.Ask(t.Context(), q); err == nil {
 		t.Fatalf("%d is no error", status)
 	}
 	return fmt.Errorf("example.com/m list: %w", err)

@@ -3,7 +3,6 @@ package cluster
 import (
 	"context"
 	"fmt"
-	"io"
 
 	"golang.org/x/mod/module"
 
@@ -18,17 +17,14 @@ var ErrNoFetcher = fmt.Errorf("this node has no upstream access (--no-upstream),
 // This differs from --offline, where a node answers as if only the stored modules existed.
 type NoUpstream struct{}
 
-// Fetch returns [ErrNoFetcher].
-func (NoUpstream) Fetch(context.Context, module.Version, artifact.Kind, *artifact.Resume,
-	func(io.Reader, int64, string) error) error {
-	return ErrNoFetcher
+// Open returns a revision whose fetches fail with [ErrNoFetcher].
+func (NoUpstream) Open(module.Version) artifact.Revision {
+	return artifact.RevisionFunc(func(context.Context, artifact.Kind, *artifact.Resume, artifact.AcceptFunc) error {
+		return ErrNoFetcher
+	})
 }
 
-// Versions returns [ErrNoFetcher].
-func (NoUpstream) Versions(context.Context, string) ([]byte, error) { return nil, ErrNoFetcher }
-
-// Latest returns [ErrNoFetcher].
-func (NoUpstream) Latest(context.Context, string) ([]byte, error) { return nil, ErrNoFetcher }
-
-// Query returns [ErrNoFetcher].
-func (NoUpstream) Query(context.Context, string, string) ([]byte, error) { return nil, ErrNoFetcher }
+// Ask returns [ErrNoFetcher].
+func (NoUpstream) Ask(context.Context, artifact.Question) (artifact.Reply, error) {
+	return artifact.Reply{}, ErrNoFetcher
+}

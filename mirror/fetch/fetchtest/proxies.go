@@ -81,27 +81,27 @@ func (b *breaking) Read(p []byte) (int, error) {
 	return n, err
 }
 
-func (p *Proxies) read(ctx context.Context, req artifact.Request) (b []byte, err error) {
-	err = p.do(ctx, req.Path(), func(body io.Reader, _ int64, _ string) (err error) {
+func (p *Proxies) Open(m module.Version) artifact.Revision {
+	return artifact.RevisionFunc(func(ctx context.Context, k artifact.Kind, _ *artifact.Resume,
+		accept artifact.AcceptFunc) error {
+		return p.do(ctx, artifact.Request{Op: artifact.OpArtifact, Module: m, Kind: k}.Path(), accept)
+	})
+}
+
+func (p *Proxies) Ask(ctx context.Context, q artifact.Question) (artifact.Reply, error) {
+	var b []byte
+	path := artifact.Request{Op: q.Op, Module: q.Module}.Path()
+	err := p.do(ctx, path, func(body io.Reader, _ int64, _ string) (err error) {
 		b, err = io.ReadAll(io.LimitReader(body, 1<<20))
 		return err
 	})
-	return b, err
+	return Reply(q, string(b), err)
 }
 
-func (p *Proxies) Fetch(ctx context.Context, m module.Version, k artifact.Kind, _ *artifact.Resume,
-	accept func(io.Reader, int64, string) error) error {
-	return p.do(ctx, artifact.Request{Op: artifact.OpArtifact, Module: m, Kind: k}.Path(), accept)
-}
-
-func (p *Proxies) Versions(ctx context.Context, path string) ([]byte, error) {
-	return p.read(ctx, artifact.Request{Op: artifact.OpList, Module: module.Version{Path: path}})
-}
-
-func (p *Proxies) Latest(ctx context.Context, path string) ([]byte, error) {
-	return p.read(ctx, artifact.Request{Op: artifact.OpLatest, Module: module.Version{Path: path}})
-}
-
-func (p *Proxies) Query(ctx context.Context, path, query string) ([]byte, error) {
-	return p.read(ctx, artifact.Request{Op: artifact.OpQuery, Module: module.Version{Path: path, Version: query}})
+// Reply returns what a source returns after it has just got a body, or an error, for q.
+func Reply(q artifact.Question, body string, err error) (artifact.Reply, error) {
+	if err != nil {
+		return artifact.Reply{}, err
+	}
+	return artifact.ParseReply(q, []byte(body), time.Now())
 }

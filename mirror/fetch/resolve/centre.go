@@ -60,7 +60,7 @@ func (r *Resolver) AdoptListing(ctx context.Context, path string, list, latest [
 	return r.storeListing(ctx, path, list, latest, r.expiredTime())
 }
 
-func (r *Resolver) storeListing(ctx context.Context, path string, list, latest []byte, at time.Time) (err error) {
+func (r *Resolver) storeListing(ctx context.Context, path string, list, latest []byte, at time.Time) error {
 	if list == nil && latest == nil || at.IsZero() {
 		return nil
 	}
@@ -71,10 +71,11 @@ func (r *Resolver) storeListing(ctx context.Context, path string, list, latest [
 		l.Listed = at
 	}
 	if latest != nil {
-		l.LatestAt = at
-		if l.Latest, err = parseResolved(latest, path); err != nil {
+		e, err := parseEntry(artifact.OpLatest, path, latest)
+		if err != nil {
 			return err
 		}
+		l.Latest, l.LatestAt = e.answer.Body, at
 		if r.config.IsEdge || r.IsOffline() { // other mirrors get @latest from git
 			r.MarkPackage(ctx, path, "")
 		}
@@ -112,7 +113,8 @@ func (r *Resolver) ImportListing(ctx context.Context, path string, list, latest 
 
 	defer r.UpdateLists(ctx, path)
 	if list != nil && r.IsOffline() { // other mirrors have a source of their own
-		if err := r.adoptNotes(ctx, path, list); err != nil {
+		notes, _ := artifact.ParseListNotes(list, path)
+		if err := r.adoptNotes(ctx, path, notes, artifact.ParseList(list, path)); err != nil {
 			return err
 		}
 	}

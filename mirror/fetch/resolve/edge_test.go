@@ -20,13 +20,17 @@ type breakingClones struct {
 	arrive bool
 }
 
-func (c breakingClones) Query(ctx context.Context, _, _ string) ([]byte, error) {
+func (c breakingClones) Ask(ctx context.Context, q artifact.Question) (artifact.Reply, error) {
+	if q.Op != artifact.OpQuery {
+		return c.Source.Ask(ctx, q)
+	}
+
 	for i := 0; i < 140 && task.Sleep(ctx, time.Second); i++ {
 		if c.arrive {
 			stall.Advance(ctx, stall.Cloning, 1<<20, 0)
 		}
 	}
-	return nil, retry.Mark(artifact.ErrUnavailable)
+	return artifact.Reply{}, retry.Mark(artifact.ErrUnavailable)
 }
 
 func TestCentreEndsQueryOfEdgeUnlessCloneArrives(t *testing.T) {

@@ -52,14 +52,13 @@ func (r *Resolver) ImportDeletedTags(ctx context.Context, path string, versions 
 }
 
 // adoptNotes stores the notes in another mirror's list. A listed version is no longer withdrawn.
-func (r *Resolver) adoptNotes(ctx context.Context, path string, list []byte) error {
+func (r *Resolver) adoptNotes(ctx context.Context, path string, notes artifact.ListNotes, listed []string) error {
 	if !r.config.mayBeFromGit(path) {
 		return nil
 	}
 
-	notes, _ := artifact.ParseListNotes(list, path)
 	if notes.IsPackage && r.packageError(ctx, path) == nil {
 		r.MarkPackage(ctx, path, PackageCodes(artifact.ErrPackageOfParent))
 	}
-	return r.withdrawals.commit(ctx, path, notes.Untagged, artifact.ParseList(list, path))
+	return r.withdrawals.commit(ctx, path, notes.Untagged, listed)
 }

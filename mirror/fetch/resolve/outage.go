@@ -171,7 +171,7 @@ func (r *Resolver) IsAvailable(ctx context.Context, req artifact.Request, staleS
 	fetch func(context.Context, artifact.Kind) error) bool {
 	path := req.Module.Path
 	if !staleSince.IsZero() {
-		e, err := r.cacheOf(req.Op).lastRefresh(ctx, path, staleSince)
+		e, err := r.cacheOf(req.Op).lastRefresh(ctx, req.Question(), staleSince)
 		if err != nil || e.failure != nil && !e.paused {
 			return false
 		}

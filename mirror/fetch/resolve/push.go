@@ -5,6 +5,7 @@ import (
 	"strings"
 	"time"
 
+	"golang.org/x/mod/module"
 	"golang.org/x/sync/errgroup"
 
 	"modmirror/mirror/artifact"
@@ -113,7 +114,8 @@ func (r *Resolver) forgetRepository(ctx context.Context, root string) {
 		for _, path := range p.memory.Keys(isAffected) {
 			if p.expire(path) && r.config.Peers != nil {
 				refreshes = append(refreshes, func() error {
-					_, _, err := p.joinRefresh(ctx, path, time.Now(), health.Briefly)
+					q := artifact.Question{Op: p.op, Module: module.Version{Path: path}}
+					_, _, err := p.joinRefresh(ctx, q, time.Now(), health.Briefly)
 					return err
 				})
 			}

@@ -40,7 +40,7 @@ func (r *Resolver) Query(ctx context.Context, mv module.Version, cachedOnly bool
 	job := r.config.Flights.Job(queryKey(mv), r.config.queryBudget(mv.Path), r.refreshSlots())
 	e, outcome, err := flight.Do(ctx, job, func(ctx context.Context) (*entry, error) {
 		asked := r.questionOf(artifact.OpQuery, mv)
-		e, err := r.askOwner(ctx, artifact.OpQuery, mv)
+		e, err := r.askOwner(ctx, artifact.Question{Op: artifact.OpQuery, Module: mv})
 		return e, r.noteQuery(ctx, asked, e, err)
 	})
 	if err != nil {
@@ -98,11 +98,12 @@ func (r *Resolver) noteQuery(ctx context.Context, asked question, e *entry, err 
 
 func (r *Resolver) queryUpstream(ctx context.Context, mv module.Version) (*entry, error) {
 	privateEpoch := r.config.Private.Epoch()
-	e, _, err := r.send(ctx, artifact.OpQuery, mv)
+	reply, err := r.send(ctx, artifact.Question{Op: artifact.OpQuery, Module: mv})
 	if err != nil {
 		return nil, r.NoteAbsent(queryKey(mv), mv.Path, fmt.Errorf("%s: %w", mv, err))
 	}
 
+	e := newEntry(artifact.OpQuery, reply)
 	e.validAt = time.Now()                        // ttlOf allows for the git source's own cache
 	if privateEpoch == r.config.Private.Epoch() { // otherwise the module may have another source now
 		r.putQuery(mv, e)

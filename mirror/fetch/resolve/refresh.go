@@ -24,7 +24,7 @@ func (p *pathCache) request(ctx context.Context, req artifact.Request, start tim
 		}
 	}
 
-	e, outcome, err := p.joinRefresh(ctx, path, start, wait)
+	e, outcome, err := p.joinRefresh(ctx, req.Question(), start, wait)
 	switch {
 	case err == nil && e.failure != nil:
 		return result{err: e.failure, last: p.asLast(ctx, path, e)}
@@ -53,12 +53,13 @@ func (p *pathCache) previous(ctx context.Context, path string) *entry {
 
 // lastRefresh returns the result of the refresh that began when a client got a stale answer. The
 // client has been waiting since start.
-func (p *pathCache) lastRefresh(ctx context.Context, path string, start time.Time) (*entry, error) {
+func (p *pathCache) lastRefresh(ctx context.Context, q artifact.Question, start time.Time) (*entry, error) {
+	path := q.Module.Path
 	if e, ok := p.memory.Get(path); ok && (e.hasJustFailed() || e.isYounger(p.config.listTTL(path))) {
 		return e, nil
 	}
 
-	e, _, err := p.joinRefresh(ctx, path, start, health.UntilConfirmed)
+	e, _, err := p.joinRefresh(ctx, q, start, health.UntilConfirmed)
 	return e, err
 }
 
@@ -70,8 +71,9 @@ func (p *pathCache) refreshJob(path string) flight.Job {
 
 // joinRefresh starts or joins a refresh for a client that has been waiting since start. If the
 // client's patience ends, the refresh continues in the background.
-func (p *pathCache) joinRefresh(ctx context.Context, path string, start time.Time,
+func (p *pathCache) joinRefresh(ctx context.Context, q artifact.Question, start time.Time,
 	wait health.Patience) (*entry, artifact.Outcome, error) {
+	path := q.Module.Path
 	job := p.refreshJob(path)
 	job.Wait -= time.Since(start).Round(health.Poll)
 
@@ -87,7 +89,7 @@ func (p *pathCache) joinRefresh(ctx context.Context, path string, start time.Tim
 		if e := p.fresh(path); e != nil {
 			return e, nil
 		}
-		return p.refresh(artifact.WithGoList(detached, artifact.IsGoList(ctx)), path)
+		return p.refresh(detached, q)
 	})
 }
 
@@ -103,17 +105,18 @@ func (p *pathCache) fresh(path string) *entry {
 }
 
 func (p *pathCache) refreshLater(path string) {
-	flight.Start(p.refreshJob(path), func(ctx context.Context) (*entry, error) { return p.refresh(ctx, path) })
+	q := artifact.Question{Op: p.op, Module: module.Version{Path: path}}
+	flight.Start(p.refreshJob(path), func(ctx context.Context) (*entry, error) { return p.refresh(ctx, q) })
 }
 
-func (p *pathCache) refresh(ctx context.Context, path string) (*entry, error) {
-	began := time.Now()
+func (p *pathCache) refresh(ctx context.Context, q artifact.Question) (*entry, error) {
+	path, began := q.Module.Path, time.Now()
 	p.refreshing.Store(path, began)
 	defer p.refreshing.CompareAndDelete(path, began)
 
 	epoch := p.epoch(path).Load()
 	privateEpoch := p.config.Private.Epoch()
-	e, err := p.askOrFallBack(ctx, path)
+	e, err := p.askOrFallBack(ctx, q)
 	if err != nil {
 		return nil, err
 	}
@@ -122,7 +125,8 @@ func (p *pathCache) refresh(ctx context.Context, path string) (*entry, error) {
 
 // askOrFallBack returns the upstream's answer. If the upstream fails, it returns the previous
 // answer, with that failure.
-func (p *pathCache) askOrFallBack(ctx context.Context, path string) (*entry, error) {
+func (p *pathCache) askOrFallBack(ctx context.Context, q artifact.Question) (*entry, error) {
+	path := q.Module.Path
 	if p.IsOffline() {
 		return p.readOrNotFound(ctx, path, p.lookUp, artifact.ErrOffline)
 	}
@@ -135,10 +139,10 @@ func (p *pathCache) askOrFallBack(ctx context.Context, path string) (*entry, err
 		}
 	}
 
-	q := p.questionOf(p.op, module.Version{Path: path})
+	asked := p.questionOf(p.op, module.Version{Path: path})
 	start, budget := time.Now(), p.config.listBudget(path)
 	askCtx, cancel := stall.WithBudget(ctx, budget)
-	e, err := p.askOwner(askCtx, p.op, q.module)
+	e, err := p.askOwner(askCtx, q)
 	err = retry.ExplainTimeout(askCtx, p.config.Log, "the source", err)
 	cancel()
 
@@ -157,7 +161,7 @@ func (p *pathCache) askOrFallBack(ctx context.Context, path string) (*entry, err
 	if err == nil {
 		return e, nil
 	}
-	p.responses.noteNotFound(q, err)
+	p.responses.noteNotFound(asked, err)
 
 	if PackageCodes(err) != "" && p.config.mayBeFromGit(path) {
 		p.unpublish(ctx, path)
@@ -230,7 +234,7 @@ func (p *pathCache) answerPeer(ctx context.Context, path string) (*entry, error)
 	}
 
 	epoch, privateEpoch := p.epoch(path).Load(), p.config.Private.Epoch()
-	e, err := p.shareRequest(ctx, p.op, module.Version{Path: path})
+	e, err := p.shareRequest(ctx, artifact.Question{Op: p.op, Module: module.Version{Path: path}})
 	if err != nil {
 		return nil, fmt.Errorf("%s %s: %w", path, p.name, err)
 	}

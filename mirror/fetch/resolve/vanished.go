@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"time"
 
-	"golang.org/x/mod/module"
-
 	"modmirror/mirror/artifact"
 )
 
@@ -15,27 +13,28 @@ import (
 // mirror first fetches the version that was @latest. If the source denies that too, the module is deleted.
 
 // sendList requests the source's list, for a refresh of the list or of @latest.
-func (p *pathCache) sendList(ctx context.Context, path string) (*entry, []byte, error) {
-	e, body, err := p.send(ctx, artifact.OpList, module.Version{Path: path})
+func (p *pathCache) sendList(ctx context.Context, q artifact.Question) (artifact.Reply, error) {
+	path := q.Module.Path
+	list, err := p.send(ctx, q)
 	isNotFound := artifact.IsDefinitelyAbsent(err)
-	isEmpty := err == nil && len(e.versions) == 0 && artifact.NewestPseudoVersion(body, path) == ""
+	isEmpty := err == nil && len(list.Versions) == 0 && list.Commit == ""
 
 	// The primary of an edge has made this check. A private source withdraws a version by deleting its tag.
 	isChecked := p.config.SaveLatest != nil && !p.config.IsEdge && !p.config.Private.IsServed(path)
 	if !isChecked || !(isNotFound || isEmpty) {
-		return e, body, err
+		return list, err
 	}
 
 	// A module without tags always has an empty list, so that alone says nothing about its newest commit.
 	lostCommit := isNotFound || p.op == artifact.OpLatest
 	saved, saveErr := p.config.SaveLatest(ctx, path, lostCommit)
 	if saveErr != nil {
-		return nil, nil, fmt.Errorf("the source lists no version, and %v: %w", saveErr, artifact.ErrSearchFailed)
+		return artifact.Reply{}, fmt.Errorf("the source lists no version, and %v: %w", saveErr, artifact.ErrSearchFailed)
 	}
 	if len(saved) == 0 {
-		return e, body, err
+		return list, err
 	}
 
-	body = artifact.FormatList(saved) // a peer that has asked may not have applied their commits yet
-	return &entry{versions: artifact.ParseList(body, path), validAt: time.Now()}, body, nil
+	// A peer that has asked may not have applied their commits yet.
+	return artifact.ParseReply(q, artifact.FormatList(saved), time.Now())
 }

@@ -108,7 +108,7 @@ type Lister struct {
 	asked      int
 }
 
-func (l *Lister) answer(ctx context.Context, which func() string) ([]byte, error) {
+func (l *Lister) Ask(ctx context.Context, q artifact.Question) (artifact.Reply, error) {
 	l.mu.Lock()
 	l.asked++
 	delay := l.Delay
@@ -117,35 +117,27 @@ func (l *Lister) answer(ctx context.Context, which func() string) ([]byte, error
 		select {
 		case <-time.After(delay):
 		case <-ctx.Done():
-			return nil, ctx.Err()
+			return artifact.Reply{}, ctx.Err()
 		}
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return []byte(which()), l.Err
-}
 
-func (l *Lister) Versions(ctx context.Context, _ string) ([]byte, error) {
-	return l.answer(ctx, func() string { return l.List })
-}
+	switch {
+	case l.Err != nil:
+		return artifact.Reply{}, l.Err
+	case q.Op == artifact.OpList:
+		return fetchtest.Reply(q, l.List, nil)
+	case q.Op == artifact.OpLatest && l.none:
+		return artifact.Reply{}, artifact.NotExist("no @latest")
+	case q.Op == artifact.OpLatest || l.infos == nil:
+		return fetchtest.Reply(q, l.LatestInfo, nil)
+	}
 
-func (l *Lister) Latest(ctx context.Context, _ string) ([]byte, error) {
-	b, err := l.answer(ctx, func() string { return l.LatestInfo })
-	if err == nil && l.none {
-		return nil, artifact.NotExist("no @latest")
+	if info, ok := l.infos[q.Module.Version]; ok {
+		return fetchtest.Reply(q, info, nil)
 	}
-	return b, err
-}
-
-func (l *Lister) Query(ctx context.Context, _, query string) ([]byte, error) {
-	b, err := l.answer(ctx, func() string { return l.LatestInfo })
-	if err != nil || l.infos == nil {
-		return b, err
-	}
-	if info, ok := l.infos[query]; ok {
-		return []byte(info), nil
-	}
-	return nil, artifact.NotExist("no %s", query)
+	return artifact.Reply{}, artifact.NotExist("no %s", q.Module.Version)
 }
 
 // Bench is a mirror without a network, for tests with a clock of their own.

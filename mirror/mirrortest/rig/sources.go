@@ -55,7 +55,9 @@ type Source struct {
 	OnFetch func(ctx context.Context, m module.Version, k artifact.Kind, accept func(io.Reader, int64, string) error) error
 }
 
-func (s Source) Fetch(ctx context.Context, m module.Version, k artifact.Kind, _ *artifact.Resume,
-	accept func(io.Reader, int64, string) error) error {
-	return s.OnFetch(ctx, m, k, accept)
+func (s Source) Open(m module.Version) artifact.Revision {
+	return artifact.RevisionFunc(func(ctx context.Context, k artifact.Kind, _ *artifact.Resume,
+		accept artifact.AcceptFunc) error {
+		return s.OnFetch(ctx, m, k, accept)
+	})
 }

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"fmt"
-	"io"
 	"maps"
 	"slices"
 	"strings"
@@ -52,24 +51,40 @@ type TagHost struct {
 	Queries atomic.Int32
 }
 
-func (h *TagHost) Versions(context.Context, string) ([]byte, error) {
+func (h *TagHost) Ask(_ context.Context, q artifact.Question) (artifact.Reply, error) {
+	if q.Op == artifact.OpList {
+		list, err := h.list()
+		return fetchtest.Reply(q, string(artifact.FormatList(list)), err)
+	}
+
+	query := q.Module.Version
+	if q.Op == artifact.OpLatest {
+		query = h.highestTag()
+	}
+	info, err := h.Info(query)
+	return fetchtest.Reply(q, string(info), err)
+}
+
+func (h *TagHost) list() ([]string, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	versions := slices.Collect(maps.Keys(h.Tags))
 	artifact.SortVersions(versions)
-	return artifact.FormatList(versions), h.err
+	return versions, h.err
 }
 
-func (h *TagHost) Latest(ctx context.Context, path string) ([]byte, error) {
-	list, _ := h.Versions(ctx, path)
-	versions := strings.Fields("none " + string(list))
-	return h.Query(ctx, path, versions[len(versions)-1])
+func (h *TagHost) highestTag() string {
+	if versions, _ := h.list(); len(versions) > 0 {
+		return versions[len(versions)-1]
+	}
+	return "none"
 }
 
-func (h *TagHost) Query(ctx context.Context, path, query string) ([]byte, error) {
+// Info returns the .info file of a tag or of HEAD.
+func (h *TagHost) Info(query string) ([]byte, error) {
 	h.Queries.Add(1)
 	if query == "HEAD" {
-		return h.Latest(ctx, path)
+		return h.Info(h.highestTag())
 	}
 
 	h.mu.Lock()
@@ -85,16 +100,18 @@ func (h *TagHost) Query(ctx context.Context, path, query string) ([]byte, error)
 	return fmt.Appendf(nil, `{"Version":%q,"Origin":{%s}}`, query, origin), h.err
 }
 
-func (h *TagHost) Fetch(ctx context.Context, mv module.Version, k artifact.Kind, _ *artifact.Resume,
-	accept func(io.Reader, int64, string) error) error {
-	info, err := h.Query(ctx, mv.Path, mv.Version)
-	switch {
-	case err != nil:
-		return err
-	case k == artifact.Info:
-		return accept(bytes.NewReader(info), int64(len(info)), "git")
-	}
-	return h.Upstream.Fetch(ctx, mv, k, nil, accept)
+func (h *TagHost) Open(mv module.Version) artifact.Revision {
+	return artifact.RevisionFunc(func(ctx context.Context, k artifact.Kind, _ *artifact.Resume,
+		accept artifact.AcceptFunc) error {
+		info, err := h.Info(mv.Version)
+		switch {
+		case err != nil:
+			return err
+		case k == artifact.Info:
+			return accept(bytes.NewReader(info), int64(len(info)), "git")
+		}
+		return h.Upstream.Open(mv).Fetch(ctx, k, nil, accept)
+	})
 }
 
 // Change changes the host, and lets the mirror's caches expire.
@@ -166,9 +183,12 @@ type TaggedTip struct {
 	sum string
 }
 
-func (h *TaggedTip) Query(ctx context.Context, path, _ string) ([]byte, error) {
-	info, err := h.TagHost.Query(ctx, path, "v1.8.0")
-	return bytes.Replace(info, []byte("}}"), fmt.Appendf(nil, `,"Sum":%q}}`, h.sum), 1), err
+func (h *TaggedTip) Ask(ctx context.Context, q artifact.Question) (artifact.Reply, error) {
+	if q.Op != artifact.OpQuery {
+		return h.TagHost.Ask(ctx, q)
+	}
+	info, err := h.Info("v1.8.0")
+	return fetchtest.Reply(q, strings.Replace(string(info), "}}", fmt.Sprintf(`,"Sum":%q}}`, h.sum), 1), err)
 }
 
 func (h *TaggedTip) Install(c *Setup) {

@@ -40,7 +40,7 @@ func (in *intake) download(ctx, requestCtx context.Context, use useFunc) error {
 	defer d.discard()
 
 	fetch := func() error {
-		return in.gate.config.Upstream.Fetch(requestCtx, in.man.Module, in.kind, d.resume,
+		return in.open().Fetch(requestCtx, in.kind, d.resume,
 			func(body io.Reader, size int64, source string) error { return d.accept(ctx, body, size, source, use) })
 	}
 	err := fetch()
@@ -58,6 +58,14 @@ func (in *intake) download(ctx, requestCtx context.Context, use useFunc) error {
 		return taken
 	}
 	return err
+}
+
+// open returns the revision that the intake shares with its siblings, or else a new one.
+func (in *intake) open() artifact.Revision {
+	if in.revision != nil {
+		return in.revision
+	}
+	return in.gate.config.Upstream.Open(in.man.Module)
 }
 
 // accept appends a response to the download, and calls use if that completes it.

@@ -87,7 +87,7 @@ func (e *earlyFetch) run(ctx context.Context, upstream Upstream, mv module.Versi
 
 	e.err = ctx.Err()
 	if e.err == nil {
-		e.err = upstream.Fetch(ctx, mv, e.kind, nil, e.read)
+		e.err = upstream.Open(mv).Fetch(ctx, e.kind, nil, e.read)
 	}
 	if e.upstreamError() != nil {
 		cancelLookup()

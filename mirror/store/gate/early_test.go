@@ -75,7 +75,7 @@ func TestEarlyBroken(t *testing.T) {
 				if tries++; tries == 1 {
 					return accept(strings.NewReader("module"), 100, "first")
 				}
-				return up.Fetch(ctx, m, k, nil, accept)
+				return up.Open(m).Fetch(ctx, k, nil, accept)
 			}}
 		})
 		g.Want(rig.HelloPath+"v1.0.0.mod", 200, "module example.com/hello")

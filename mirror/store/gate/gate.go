@@ -65,13 +65,8 @@ type Catalog interface {
 
 // Upstream is where artifacts come from.
 type Upstream interface {
-	// Fetch calls accept with the body of an artifact, its size or -1, and the sender's name. If
-	// accept returns artifact.ErrVerification or ErrMalformed, Fetch tries the next source. Its
-	// error wraps the error from accept, and matches [io/fs.ErrNotExist] only if the upstream has
-	// no such artifact. Fetch must return soon after ctx is done. Unless resume is nil, Fetch may
-	// continue a broken download with further calls of accept.
-	Fetch(ctx context.Context, m module.Version, k artifact.Kind, resume *artifact.Resume,
-		accept func(body io.Reader, size int64, source string) error) error
+	// Open returns the version from which its artifacts are fetched. It sends no request.
+	Open(m module.Version) artifact.Revision
 }
 
 // Checksums is the checksum database.

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"io"
 	"io/fs"
 	"log/slog"
 	"testing"
@@ -40,9 +39,11 @@ func (w *world) Publish(_ context.Context, p artifact.Publication) (artifact.Man
 	return p.Manifest, nil
 }
 
-func (w *world) Fetch(_ context.Context, _ module.Version, _ artifact.Kind, _ *artifact.Resume,
-	accept func(io.Reader, int64, string) error) error {
-	return accept(bytes.NewReader(w.body), w.size, "upstream")
+func (w *world) Open(module.Version) artifact.Revision {
+	return artifact.RevisionFunc(func(_ context.Context, _ artifact.Kind, _ *artifact.Resume,
+		accept artifact.AcceptFunc) error {
+		return accept(bytes.NewReader(w.body), w.size, "upstream")
+	})
 }
 
 func (w *world) Record(context.Context, module.Version) (artifact.Record, error) {

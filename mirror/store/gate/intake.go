@@ -42,6 +42,8 @@ type intake struct {
 	// upload is set if a client publishes the version.
 	upload *artifact.Provenance
 
+	// revision is set for a new private version, whose artifacts must come from one commit.
+	revision artifact.Revision
 	// modSum returns the go.sum hash of the go.mod, waiting for its download if necessary. It is
 	// needed to compute the record of a new private version.
 	modSum func(ctx context.Context) (string, error)

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"io"
 	"math/rand/v2"
 	"sync"
 	"testing"
@@ -61,12 +60,14 @@ type pausedUpstream struct {
 	paused chan struct{}
 }
 
-func (u pausedUpstream) Fetch(ctx context.Context, mv module.Version, k artifact.Kind, resume *artifact.Resume,
-	accept func(io.Reader, int64, string) error) error {
-	err := u.world.Fetch(ctx, mv, k, resume, accept)
-	close(u.paused)
-	<-ctx.Done()
-	return retry.Mark(err)
+func (u pausedUpstream) Open(mv module.Version) artifact.Revision {
+	return artifact.RevisionFunc(func(ctx context.Context, k artifact.Kind, resume *artifact.Resume,
+		accept artifact.AcceptFunc) error {
+		err := u.world.Open(mv).Fetch(ctx, k, resume, accept)
+		close(u.paused)
+		<-ctx.Done()
+		return retry.Mark(err)
+	})
 }
 
 func TestTakeOverBetweenAttemptsKeepsTheBytes(t *testing.T) {

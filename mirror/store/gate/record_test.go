@@ -3,7 +3,6 @@ package gate_test
 import (
 	"context"
 	"fmt"
-	"io"
 	"net/http/httptest"
 	"strings"
 	"sync/atomic"
@@ -39,14 +38,16 @@ func (n *newcomer) bytes(k artifact.Kind) string {
 	}[k]
 }
 
-func (n *newcomer) Fetch(_ context.Context, mv module.Version, k artifact.Kind, _ *artifact.Resume,
-	accept func(io.Reader, int64, string) error) error {
-	n.asked.Add(1)
-	if n.err != nil {
-		return fmt.Errorf("said by the upstream: %w", n.err)
-	}
-	b := n.bytes(k)
-	return accept(strings.NewReader(b), int64(len(b)), "newcomer")
+func (n *newcomer) Open(mv module.Version) artifact.Revision {
+	return artifact.RevisionFunc(func(_ context.Context, k artifact.Kind, _ *artifact.Resume,
+		accept artifact.AcceptFunc) error {
+		n.asked.Add(1)
+		if n.err != nil {
+			return fmt.Errorf("said by the upstream: %w", n.err)
+		}
+		b := n.bytes(k)
+		return accept(strings.NewReader(b), int64(len(b)), "newcomer")
+	})
 }
 
 // learn adds the upstream's version to the database.

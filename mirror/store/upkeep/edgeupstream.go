@@ -21,13 +21,21 @@ type edgeUpstream struct {
 	cache *EdgeCache
 }
 
-func (u edgeUpstream) Fetch(ctx context.Context, m module.Version, k artifact.Kind, resume *artifact.Resume,
-	accept func(body io.Reader, size int64, source string) error) error {
-	if k != artifact.Zip {
-		return u.Upstream.Fetch(ctx, m, k, resume, accept)
-	}
-	return u.Upstream.Fetch(ctx, m, k, resume, func(body io.Reader, size int64, source string) error {
-		return u.cache.Download(ctx, body, size, func(body io.Reader) error { return accept(body, size, source) })
-	})
+func (u edgeUpstream) Open(m module.Version) artifact.Revision {
+	return edgeRevision{Revision: u.Upstream.Open(m), cache: u.cache}
+}
 
+type edgeRevision struct {
+	artifact.Revision
+	cache *EdgeCache
+}
+
+func (r edgeRevision) Fetch(ctx context.Context, k artifact.Kind, resume *artifact.Resume,
+	accept artifact.AcceptFunc) error {
+	if k != artifact.Zip {
+		return r.Revision.Fetch(ctx, k, resume, accept)
+	}
+	return r.Revision.Fetch(ctx, k, resume, func(body io.Reader, size int64, source string) error {
+		return r.cache.Download(ctx, body, size, func(body io.Reader) error { return accept(body, size, source) })
+	})
 }

@@ -353,7 +353,8 @@ func (e *Evictor) recordFailure(z artifact.StoredZip, f probeFailure, err error)
 func (e *Evictor) probe(ctx context.Context, z artifact.StoredZip) error {
 	ctx, cancel := stall.WithBudget(ctx, e.config.Budget)
 	defer cancel()
-	return e.config.Upstream.Fetch(ctx, z.Module, artifact.Zip, nil, func(body io.Reader, _ int64, source string) error {
+	revision := e.config.Upstream.Open(z.Module)
+	return revision.Fetch(ctx, artifact.Zip, nil, func(body io.Reader, _ int64, source string) error {
 		if source == "direct" {
 			return fmt.Errorf("it was built from this node's clone, which may have commits that the repository has lost: %w",
 				artifact.ErrVerification)

@@ -3,7 +3,6 @@ package upkeep
 import (
 	"cmp"
 	"context"
-	"io"
 	"io/fs"
 	"iter"
 	"log/slog"
@@ -85,14 +84,16 @@ func (s *limited) Drop(_ context.Context, z artifact.StoredZip) error {
 	return nil
 }
 
-func (s *limited) Fetch(_ context.Context, m module.Version, _ artifact.Kind, _ *artifact.Resume,
-	accept func(io.Reader, int64, string) error) error {
-	s.asked += m.Path
-	s.onFetch()
-	if err := s.upstream[m.Path]; err != nil {
-		return err
-	}
-	return accept(strings.NewReader(cmp.Or(s.body[m.Path], m.Path)), -1, s.source)
+func (s *limited) Open(m module.Version) artifact.Revision {
+	return artifact.RevisionFunc(func(_ context.Context, _ artifact.Kind, _ *artifact.Resume,
+		accept artifact.AcceptFunc) error {
+		s.asked += m.Path
+		s.onFetch()
+		if err := s.upstream[m.Path]; err != nil {
+			return err
+		}
+		return accept(strings.NewReader(cmp.Or(s.body[m.Path], m.Path)), -1, s.source)
+	})
 }
 
 type blocked struct{ error }

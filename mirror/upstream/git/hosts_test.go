@@ -208,9 +208,8 @@ func TestFreshness(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := hosted(t, h, "file://"+h.Dir, SSH{}, func(c *Config) { c.RefsTTL = time.Hour })
 		list := func() (string, time.Duration) {
-			ctx, trueAt := artifact.WithAge(t.Context())
-			b, _ := s.Versions(ctx, path)
-			return string(b), time.Since(trueAt())
+			reply, _ := s.Ask(t.Context(), artifact.Question{Op: artifact.OpList, Module: module.Version{Path: path}})
+			return strings.Join(reply.Versions, " "), time.Since(reply.AsOf)
 		}
 		age := func() { time.Sleep(artifact.SourceLag) }
 		list()

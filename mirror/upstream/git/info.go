@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"golang.org/x/mod/module"
+
+	"modmirror/mirror/artifact"
 )
 
 // info is the content of a .info file.
@@ -45,14 +47,13 @@ func (i *info) permanent() *info {
 	return &info{Version: i.Version, Time: i.Time, Origin: &o}
 }
 
-// JSON returns the info as the go command writes it.
-func (i *info) JSON() []byte {
-	b, err := json.Marshal(i)
+// revInfo converts i to the type that all sources share.
+func (i *info) revInfo() artifact.RevInfo {
+	from, err := json.Marshal(i.Origin)
 	if err != nil {
-		// This cannot happen: timeOf has validated the year, and no other field can fail to encode.
-		panic(err)
+		panic(err) // strings and booleans cannot fail to encode
 	}
-	return b
+	return artifact.RevInfo{Version: i.Version, Time: i.Time.UTC(), Origin: from}
 }
 
 // stat resolves a version, tag, branch or commit and returns its .info data.

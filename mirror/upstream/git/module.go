@@ -33,6 +33,8 @@ type mod struct {
 	root   string // the module path of the repository's root
 	isRoot bool   // whether the module path is that of the repository root
 	detour
+
+	asOf time.Time // when the refs were known to be current
 }
 
 // module returns the module with the given path in the repository.

@@ -26,18 +26,19 @@ func TestOneCommitForAVersion(t *testing.T) {
 	r := newRig(t)
 	first := r.commit("acme/app", "go.mod: module github.com/acme/app", "v1.0.0")
 	s := r.source(func(c *Config) { c.RefsTTL = time.Nanosecond })
-	ctx, mv := artifact.WithPin(t.Context()), module.Version{Path: "github.com/acme/app", Version: "v1.0.0"}
-	gomod, err := s.GoMod(ctx, mv)
+	ctx, mv := t.Context(), module.Version{Path: "github.com/acme/app", Version: "v1.0.0"}
+	files := s.Open(mv)
+	gomod, err := files.GoMod(ctx)
 	if err != nil {
 		t.Fatal(err)
 	}
 	r.commit("acme/app", "go.mod: module github.com/acme/app // moved")
 	r.git("acme/app", "tag", "--force", "v1.0.0")
-	if b, err := s.Info(ctx, mv); !strings.Contains(string(b), first) {
+	if b, err := files.Info(ctx); !strings.Contains(string(b), first) {
 		t.Errorf("info: %s, %v; want commit %s", b, err, first)
 	}
 	for range 2 {
-		f, err := s.Zip(ctx, mv)
+		f, err := files.Zip(ctx)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -56,7 +57,7 @@ func TestOneCommitForAVersion(t *testing.T) {
 	r.commit("acme/app", "a.go: package app")
 	r.git("acme/app", "tag", "--force", "v1.0.0")
 	r.git("acme/app", "branch", "-D", "main")
-	if _, err := s.Zip(ctx, mv); !errors.Is(err, artifact.ErrUnavailable) {
+	if _, err := files.Zip(ctx); !errors.Is(err, artifact.ErrUnavailable) {
 		t.Errorf("the zip of a commit that is gone: %v", err)
 	}
 }

@@ -157,7 +157,7 @@ func TestQueriesAreThoseOfTheGoCommand(t *testing.T) {
 				}
 				return
 			}
-			if wanted := string(want.JSON()); r.asDirect(got) != wanted {
+			if wanted := string(want.revInfo().JSON()); r.asDirect(got) != wanted {
 				t.Errorf("%s, %v, want\n%s", r.asDirect(got), gotErr, wanted)
 			}
 		})
