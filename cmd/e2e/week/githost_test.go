@@ -30,9 +30,8 @@ func (s *sources) routeGitHost() {
 			return
 		}
 
-		modulePath := r.Host + r.URL.Path
-		root, _ := splitPath(modulePath)
-		fmt.Fprintf(w, `<meta name="go-import" content="%s git https://%s/%s">`, root, gitHost, repositoryOf(modulePath))
+		root, _ := splitPath(r.Host + r.URL.Path)
+		fmt.Fprintf(w, `<meta name="go-import" content="%s git https://%s/%s">`, root, gitHost, repositoryOf(root))
 	}
 
 	for _, host := range []string{gitHost, vanityHost, uploadHost} {
