@@ -1,6 +1,9 @@
 package sumdb
 
-import "context"
+import (
+	"context"
+	"slices"
+)
 
 // maxOlderHeads limits a search through the heads before a committed one.
 const maxOlderHeads = 16
@@ -30,6 +33,10 @@ func (hist *history) preferredHeads(ctx context.Context, id int64, current head)
 	if hist.config.Offline {
 		heads = append(heads, lackKeys...)
 	}
+	if signed.hasSecond {
+		// An anchor without it would fail every client that requires both signatures.
+		heads = slices.DeleteFunc(heads, hist.lacksSecond)
+	}
 	if len(lackKeys) > 0 && len(heads) == 0 {
 		// Until there is an anchor with the new key, a head whose edge is full on level 0 comes closest.
 		addAnchor(tileHeight)
@@ -50,6 +57,14 @@ func (hist *history) bestSigned(ctx context.Context, id int64, h, current head) 
 		best = hist.searchSigned(ctx, h)
 		if ctx.Err() == nil {
 			hist.signedBefore.Put(key, best, int64(len(best.note)), noExpiry)
+		}
+	}
+
+	if hist.lacksSecond(h) {
+		// The late note may have arrived after the search, or lie further back.
+		late, ok := hist.lateHeadWithSecond(ctx)
+		if ok && late.N < h.N && (!best.hasSecond || late.N > best.N) {
+			best = late
 		}
 	}
 

@@ -22,13 +22,13 @@ import (
 // fetched only if the stored ones suffice for none of these heads.
 
 // lookupReply is the answer to a lookup: a record and a head. A cached reply is valid only while
-// the newest committed head stays the same, so each use checks the catalog. Nothing else can
-// invalidate it, because records and heads are only added.
+// the newest committed head and the late note stay the same, so each use checks both. Nothing else
+// can invalidate it, because records and heads are only added.
 type lookupReply struct {
 	module module.Version
 	reply  reply
 	newest int64 // size of the newest committed head when the answer was made
-	keys   int   // number of other keys that had signed that head
+	late   *head // the late note before the answer was made, or nil
 
 	// lacksKeys is set if missing tiles have forced a head with fewer signatures. Such a response is
 	// not cached.
@@ -51,9 +51,10 @@ func (c lookupReply) cost() int64 {
 	return int64(len(c.reply.body)+len(c.module.Path)+len(c.module.Version)) + lookupReplyCost
 }
 
-// isFor reports whether the reply was made while current was the newest committed head.
-func (c lookupReply) isFor(current head) bool {
-	return c.newest == current.N && c.keys == len(current.otherKeys)
+// isFor reports whether the reply was made while current was the newest committed head, and
+// late was the late note.
+func (c lookupReply) isFor(current head, late *head) bool {
+	return c.newest == current.N && c.late == late
 }
 
 // recordFinder is a method that finds the record for a lookup: [records.findViaOwner],
@@ -94,14 +95,35 @@ func (srv *server) compose(ctx context.Context, m module.Version, storedOnly boo
 		srv.prefetchAnchors(ctx, preferred, current)
 	}
 
-	isFirstChoice := len(preferred) > 0 && h.Tree == preferred[0].Tree
-	if isFirstChoice || h.hasKeysOf(current) {
+	firstChoice := current
+	if len(preferred) > 0 {
+		firstChoice = preferred[0]
+	}
+	if firstChoice.hasSecond && !h.hasSecond && !storedOnly {
+		h = srv.fetchHeadWithSecond(ctx, record, current, h)
+	}
+
+	losesSecond := firstChoice.hasSecond && !h.hasSecond
+	hasAllKeys := h.hasKeysOf(current) && !losesSecond
+	if h.Tree == firstChoice.Tree || hasAllKeys {
 		return newLookupReply(m, record, h, cacheLookup, current)
 	}
 
 	resp, err := newLookupReply(m, record, h, cacheNever, current)
 	resp.lacksKeys = true
 	return resp, err
+}
+
+// fetchHeadWithSecond fetches the missing tiles of a head that has the second signature, and returns
+// that head. The wait is short, because the fallback suits the clients that need only one signature.
+func (srv *server) fetchHeadWithSecond(ctx context.Context, record artifact.Record, current, fallback head) head {
+	ctx, cancel := context.WithTimeout(ctx, 2*peerTimeout)
+	defer cancel()
+
+	if h, err := srv.bestHead(ctx, record, current, mayFetch); err == nil && h.hasSecond {
+		return h
+	}
+	return fallback
 }
 
 // composePending builds the response for a record that is newer than the committed head, using a
@@ -138,7 +160,6 @@ func newLookupReply(m module.Version, record artifact.Record, h head, cacheFor [
 		module: m,
 		reply:  newReply(text, typeText, cacheFor).withNote(h.note),
 		newest: current.N,
-		keys:   len(current.otherKeys),
 	}, nil
 }
 

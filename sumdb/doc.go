@@ -61,9 +61,9 @@
 //
 // A database may sign a head with several keys, and a client may trust any one of them. The mirror
 // trusts only [Config.Key]. It keeps and serves the other signatures that bear the database's name
-// without verifying them, in a note of at most 8 KiB. It drops those with other names. Heads are
-// compared by their trees, so different signatures are never a fork. A [Proof] has only the verified
-// signature.
+// in a note of at most 8 KiB, and verifies none but the second signature. It drops those with other
+// names. Heads are compared by their trees, so different signatures are never a fork. A [Proof] has
+// only the signature of [Config.Key].
 //
 // An old head cannot be signed again. If an anchor lacks a key of the newest heads, a head just before
 // it that has the key takes its place. After a key appears, there is no such anchor until the next
@@ -73,6 +73,16 @@
 // that multiple. The latter requests the full tiles above the head's last record, and only a source
 // has them. So an offline mirror keeps its old anchors until then. Any other mirror serves the new
 // key at once, if possible with the newest head A with A>>8 < N>>8.
+//
+// # The second signature
+//
+// sum.golang.org also signs with an ML-DSA-44 key, and Go 1.26.12, 1.27.5 and later require both
+// signatures. The mirror verifies the second one whenever it opens a note, and drops an invalid one.
+// That includes the notes in the [Catalog], so it makes no difference how a head has arrived, or
+// which release has stored it. The catalog checks only the first signature, as all releases do.
+//
+// A head with the second signature is preferred to any head without it, also by an offline mirror.
+// If the newest head lacks it, see [DB.LacksSecondSignature] and secondsearch.go.
 //
 // # Many nodes
 //

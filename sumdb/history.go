@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io/fs"
 	"math"
+	"sync"
 	"sync/atomic"
 
 	"golang.org/x/mod/sumdb/note"
@@ -24,6 +25,7 @@ import (
 type history struct {
 	*shared
 	verifier        note.Verifier
+	needsSecond     bool                       // whether the database has a [secondKey]
 	headCache       lru.Cache[string, head]    // results of openHead, by signed note
 	newestOpened    atomic.Pointer[openedNote] // see [history.committed]
 	acknowledged    lru.Cache[tlog.Tree, bool] // forked heads that an operator has acknowledged
@@ -31,6 +33,7 @@ type history struct {
 	uncommittedFork atomic.Pointer[artifact.Fork] // fork evidence that could not be committed yet
 
 	lateNote     atomic.Pointer[head]      // see latenote.go; nil if there is none
+	lateNoteMu   sync.Mutex                // held while lateNote is replaced
 	signedBefore lru.Cache[sizePair, head] // see [history.bestSigned]
 }
 
@@ -38,6 +41,7 @@ func newHistory(common *shared, v note.Verifier) *history {
 	return &history{
 		shared:       common,
 		verifier:     v,
+		needsSecond:  secondKey(v) != nil,
 		headCache:    lru.New[string, head](headBytes),
 		acknowledged: lru.New[tlog.Tree, bool](seenHeadsBytes),
 		signedBefore: lru.New[sizePair, head](anchorBytes),
@@ -51,8 +55,10 @@ type head struct {
 	note []byte // the note to serve; see [parseHead]
 	from string // the source that sent it; empty if it was read from the catalog
 
-	// otherKeys has the key ids of the unverified signatures in note.
+	// otherKeys has the key ids of the signatures in note, apart from the first.
 	otherKeys []uint32
+	// hasSecond is set if one of them is a valid signature by [secondKey]. The rest are unverified.
+	hasSecond bool
 
 	// peersLast is set if the peers probably lack the tiles that go with this head.
 	peersLast bool

@@ -114,8 +114,8 @@ func (db *DB) OfferTiles(ctx context.Context, signed []byte, tiles map[tlog.Tile
 	return headErr
 }
 
-// offerHead commits the signed head if it is newer than the committed one. Otherwise it only checks
-// the head for a fork.
+// offerHead commits the signed head if it is newer than the committed one. Otherwise it checks
+// the head for a fork, and keeps it only for its signatures.
 func (adv *advancer) offerHead(ctx context.Context, signed []byte, offered *offeredTiles) error {
 	h, err := adv.history.openHead(signed)
 	if err != nil {
@@ -132,6 +132,9 @@ func (adv *advancer) offerHead(ctx context.Context, signed []byte, offered *offe
 	older := h.N <= current.N
 	if older {
 		_, err = adv.history.proveConsistent(ctx, current, h, adv.trees.view(ctx, current.Tree))
+		if err == nil {
+			err = adv.keepSecondSignature(ctx, h)
+		}
 	} else {
 		err = adv.advance(ctx, h)
 	}

@@ -168,7 +168,7 @@ func (adv *advancer) latestHeads(ctx context.Context) (heads []result[head], err
 }
 
 // askAll queries the listed sources concurrently, and returns the results, largest head first.
-// Among heads of one size, the one with the most signatures comes first.
+// Among heads of one size, the one with the best signatures comes first.
 func (adv *advancer) askAll(ctx context.Context, list []*source,
 	latest func(context.Context, *source) (head, error)) []result[head] {
 	results := make([]result[head], len(list))
@@ -179,7 +179,7 @@ func (adv *advancer) askAll(ctx context.Context, list []*source,
 	wg.Wait()
 
 	slices.SortStableFunc(results, func(a, b result[head]) int {
-		return cmp.Or(cmp.Compare(b.val.N, a.val.N), cmp.Compare(len(b.val.otherKeys), len(a.val.otherKeys)))
+		return cmp.Or(cmp.Compare(b.val.N, a.val.N), cmp.Compare(b.val.signatureRank(), a.val.signatureRank()))
 	})
 	return results
 }

@@ -196,7 +196,8 @@ func (srv *server) serveLookup(w http.ResponseWriter, r *http.Request, path stri
 		return fmt.Errorf("%s is private and not looked up in %s; set GONOSUMDB for it: %w", m.Path, srv.name, errPrivate)
 	}
 
-	if current, err := srv.history.committed(r.Context()); cached && err == nil && resp.isFor(current) {
+	late := srv.history.lateNote.Load()
+	if current, err := srv.history.committed(r.Context()); cached && err == nil && resp.isFor(current, late) {
 		resp.reply.send(w, r)
 		return nil
 	}
@@ -216,6 +217,7 @@ func (srv *server) serveLookup(w http.ResponseWriter, r *http.Request, path stri
 	} else if !storedOnly && !resp.lacksKeys {
 		// Responses restricted to stored data are not cached, because they may not use the best tree
 		// head.
+		resp.late = late
 		srv.cacheReply(path, resp)
 	}
 	resp.reply.send(w, r)

@@ -20,7 +20,7 @@ const maxSourceHead = 128 << 10
 
 // parseHead verifies v's signature on msg, and rebuilds the note in canonical form. That signature
 // comes first. One for each other key with the database's name follows, as far as they fit into
-// [artifact.MaxTreeHead]. An error matches [artifact.ErrVerification].
+// [artifact.MaxTreeHead]; see [otherSignatures]. An error matches [artifact.ErrVerification].
 func parseHead(v note.Verifier, msg []byte) (head, error) {
 	if len(msg) > maxSourceHead {
 		return head{}, fmt.Errorf("tree head of %d bytes is larger than %d: %w",
@@ -32,8 +32,9 @@ func parseHead(v note.Verifier, msg []byte) (head, error) {
 			v.Name(), v.KeyHash(), err, artifact.ErrVerification)
 	}
 
-	h := head{note: []byte(n.Text + "\n" + signatureLine(n.Sigs[0]))}
-	for _, sig := range n.UnverifiedSigs {
+	others, hasSecond := otherSignatures(v, n)
+	h := head{note: []byte(n.Text + "\n" + signatureLine(n.Sigs[0])), hasSecond: hasSecond}
+	for _, sig := range others {
 		if sig.Name != v.Name() || slices.Contains(h.otherKeys, sig.Hash) {
 			continue
 		}
@@ -56,7 +57,7 @@ func signatureLine(sig note.Signature) string {
 	return fmt.Sprintf("— %s %s\n", sig.Name, base64.StdEncoding.EncodeToString(raw))
 }
 
-// withoutOtherKeys removes the unverified signatures that [parseHead] has kept in a note of the
+// withoutOtherKeys removes the further signatures that [parseHead] has kept in a note of the
 // named database. It leaves all other lines, so the result still needs verification.
 func withoutOtherKeys(database string, msg []byte) []byte {
 	split := bytes.LastIndex(msg, []byte("\n\n"))
@@ -75,8 +76,13 @@ func withoutOtherKeys(database string, msg []byte) []byte {
 	return kept
 }
 
-// hasKeysOf reports whether each key that has signed other has also signed h.
+// hasKeysOf reports whether each key that has signed other has also signed h. The second
+// signature outweighs all unverified ones, which any proxy can make up.
 func (h head) hasKeysOf(other head) bool {
+	if h.hasSecond != other.hasSecond {
+		return h.hasSecond
+	}
+
 	for _, key := range other.otherKeys {
 		if !slices.Contains(h.otherKeys, key) {
 			return false
@@ -87,5 +93,13 @@ func (h head) hasKeysOf(other head) bool {
 
 // hasMoreKeysThan reports whether h has the keys of other, and at least one more.
 func (h head) hasMoreKeysThan(other head) bool {
-	return len(h.otherKeys) > len(other.otherKeys) && h.hasKeysOf(other)
+	return h.hasKeysOf(other) && !other.hasKeysOf(h)
+}
+
+// signatureRank orders the notes of one tree: first by the second signature, then by their key count.
+func (h head) signatureRank() int {
+	if h.hasSecond {
+		return len(h.otherKeys) + artifact.MaxTreeHead // more than the keys that fit into any note
+	}
+	return len(h.otherKeys)
 }

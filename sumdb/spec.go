@@ -10,7 +10,7 @@ import (
 
 // knownKeys maps well-known names to keys, as in cmd/go/internal/modfetch/key.go.
 var knownKeys = map[string]string{
-	"sum.golang.org": "sum.golang.org+033de0ae+Ac4zctda0e5eza+HJyk9SxEdh+s3Ux18htTTAD8OuAn8",
+	"sum.golang.org": publicKey,
 }
 
 // aliases expands the alternative host name of a known database to a full GOSUMDB value, as in

@@ -134,6 +134,13 @@ func (p *followProgress) set(f *tileFollower, err error) {
 	f.metrics.behind.Set(float64(p.status().Behind))
 }
 
+// LacksSecondSignature reports whether the newest committed head lacks a signature that the go
+// command requires. It is false if there is no head, or the catalog cannot be read.
+func (db *DB) LacksSecondSignature(ctx context.Context) bool {
+	current, err := db.history.committed(ctx)
+	return err == nil && db.history.lacksSecond(current)
+}
+
 // Size returns the number of records in the newest committed head, or 0 if there is none.
 func (db *DB) Size(ctx context.Context) (int64, error) {
 	current, err := db.history.committed(ctx)
