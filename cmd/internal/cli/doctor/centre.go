@@ -59,11 +59,16 @@ func (c *checker) checkCentre(ctx context.Context) {
 	}
 
 	for _, spec := range c.Databases {
-		if _, err := c.get(ctx, source.Below("/sumdb/"+spec.Name), "/supported"); err != nil {
+		database := source.Below("/sumdb/" + spec.Name)
+		if _, err := c.get(ctx, database, "/supported"); err != nil {
 			c.add(Fail, "sumdb", "give this node the --sumdb of its primary mirror",
 				"the primary mirror does not serve %s: %v", spec.Name, err)
-		} else {
-			c.ok("sumdb", "the primary mirror serves %s", spec.Name)
+			continue
+		}
+
+		c.ok("sumdb", "the primary mirror serves %s", spec.Name)
+		if signed, err := c.get(ctx, database, "/latest"); err == nil {
+			c.checkSecondSignature(database, spec, signed)
 		}
 	}
 }

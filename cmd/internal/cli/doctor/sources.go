@@ -161,7 +161,16 @@ func (c *checker) checkTreeHead(ctx context.Context, endpoint *upstream.Endpoint
 		return false
 	}
 	c.ok("sumdb", "%s: valid tree head with %d records from %s", spec.Name, tree.N, endpoint)
+	c.checkSecondSignature(endpoint, spec, signed)
 	return true
+}
+
+// checkSecondSignature warns if a source's tree head lacks a signature that the go command requires.
+func (c *checker) checkSecondSignature(endpoint *upstream.Endpoint, spec sumdb.Spec, signed []byte) {
+	if sumdb.LacksSecondSignature(spec.Key, signed) {
+		c.add(Warn, "sumdb", sumdb.SecondSignatureRemedy,
+			"the tree head of %s from %s %s", spec.Name, endpoint, sumdb.SecondSignatureCause)
+	}
 }
 
 func verifyHead(signed []byte, key string) (tlog.Tree, error) {

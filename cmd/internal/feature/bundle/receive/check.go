@@ -24,14 +24,23 @@ import (
 type checker struct {
 	databases []sumdb.Spec
 	heads     map[string]*sumdb.Checker // the current part's tree heads, by database name
+
+	lacksSecond map[string]bool // whether the last tree head lacks the second signature, by database name
 }
 
 // tileCacheSize is the size in bytes of the cache for tiles, which many records share.
 const tileCacheSize = 4 << 20
 
 func (c *checker) state(context.Context) (bundle.ImportState, error) {
-	return bundle.ImportState{}, nil
+	var st bundle.ImportState
+	for _, db := range c.databases {
+		if c.lacksSecond[db.Name] {
+			st.LackSecondSignature = append(st.LackSecondSignature, db.Name)
+		}
+	}
+	return st, nil
 }
+
 func (c *checker) record(context.Context, bundle.Part) error        { return nil }
 func (c *checker) importList(context.Context, bundle.Listing) error { return nil }
 
@@ -90,7 +99,9 @@ func (c *checker) importProofs(_ context.Context, p *part, database string) erro
 
 	if c.heads == nil {
 		c.heads = map[string]*sumdb.Checker{}
+		c.lacksSecond = map[string]bool{}
 	}
+	c.lacksSecond[database] = sumdb.LacksSecondSignature(c.databases[i].Key, head)
 	c.heads[database], err = sumdb.NewChecker(c.databases[i].Key, head, read)
 	return err
 }

@@ -149,6 +149,11 @@ func (n *node) importProofs(ctx context.Context, p *part, database string) error
 	}
 
 	others := n.others(ctx)
+	if !a.Gap {
+		// If this tree was committed with fewer signatures, each node needs the bundle's note.
+		others = postToEach(ctx, others, bundle.ImportTiles, bundle.TileOffer{Database: database, Head: head})
+	}
+
 	for batch := range slices.Chunk(p.tiles[database], tileBatchSize) {
 		offer, readErrs := p.readTiles(database, batch)
 		for _, err := range readErrs {

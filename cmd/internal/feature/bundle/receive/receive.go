@@ -132,10 +132,16 @@ func (r *run) importAll(ctx context.Context) (err error) {
 	}
 
 	st, err := r.dest.state(ctx)
-	if err == nil {
-		r.findGaps(all, append(st.Parts, r.report.Bundles...))
+	if err != nil {
+		return err
 	}
-	return err
+	r.findGaps(all, append(st.Parts, r.report.Bundles...))
+
+	for _, database := range st.LackSecondSignature {
+		r.report.Warnings = append(r.report.Warnings, fmt.Sprintf("the newest tree head of %s %s; %s",
+			printable.Line(database), sumdb.SecondSignatureCause, sumdb.SecondSignatureRemedy))
+	}
+	return nil
 }
 
 func (r *run) importFile(ctx context.Context, file string) error {

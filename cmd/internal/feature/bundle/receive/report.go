@@ -43,6 +43,9 @@ type Report struct {
 	// Removals and Blocks count those in the last bundle without rules.
 	Removals int `json:"removals,omitzero"`
 	Blocks   int `json:"blocks,omitzero"`
+
+	// Warnings describes faults that have left nothing out of the import, but can fail builds.
+	Warnings []string `json:"warnings,omitempty"`
 }
 
 // The values of Report.Rules.
@@ -87,6 +90,9 @@ func (r Report) Print(w io.Writer) error {
 	}
 	for _, kind := range slices.Sorted(maps.Keys(r.Counts)) {
 		fmt.Fprintf(&b, "%s: %d; %s\n", kind, r.Counts[kind], advice[kind])
+	}
+	for _, text := range r.Warnings {
+		fmt.Fprintf(&b, "warning: %s\n", text)
 	}
 
 	_, err := io.WriteString(w, b.String())

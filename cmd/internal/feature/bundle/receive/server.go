@@ -43,6 +43,9 @@ func (s *Server) State(r api.Request, _ api.None) (_ bundle.ImportState, err err
 		if st.Trees[db.Name()], err = db.Size(ctx); err != nil {
 			return bundle.ImportState{}, err
 		}
+		if db.LacksSecondSignature(ctx) {
+			st.LackSecondSignature = append(st.LackSecondSignature, db.Name())
+		}
 	}
 
 	facts, err := s.Raft.Replica.Catalog.Facts(ctx, catalog.ActionImport)
