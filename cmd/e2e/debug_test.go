@@ -53,7 +53,7 @@ func TestDebugArchiveAndAccessLog(t *testing.T) {
 	waitLine(`"client":"127.0.0.1"`, `"path":"/v1/tokens"`, `"status":401`)
 
 	archive := filepath.Join(s.Dir, "debug.tar.gz")
-	s.WantContains(s.MustRun("debug", archive, "--seconds", "1", "--data-dir", s.Data), "with 8 parts")
+	s.WantContains(s.MustRun("debug", archive, "--seconds", "1", "--data-dir", s.Data), "with 9 parts")
 	if out, code := s.Site.RunWithExitCode("debug", archive, "--data-dir", s.Data); code != 2 {
 		t.Errorf("debug overwrites a file: exit code %d\n%s", code, out)
 	}
@@ -64,6 +64,7 @@ func TestDebugArchiveAndAccessLog(t *testing.T) {
 	s.WantContains(files["cluster.json"], `"nodes"`)
 	s.WantContains(files["metrics.txt"], "modmirror_mirror_requests_total{")
 	s.WantContains(files["goroutines.txt"], "server.Serve")
+	s.WantContains(files["goroutineleak.pprof"], "goroutineleak")
 	s.WantContains(files["heap.pprof"], "inuse_space")
 	s.WantContains(files["cpu.pprof"], "nanoseconds")
 	clusterToken := strings.Split(harness.ReadFile(t, filepath.Join(s.Data, "cluster-token")), ".")[1]

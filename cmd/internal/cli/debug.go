@@ -22,7 +22,8 @@ func debugCommand() *cobra.Command {
 		Short: "Write an archive with the profiles and state of a running node",
 		Long: `Write a tar.gz with the profiles, goroutines, status, metrics and settings of a running node, for a
 bug report or your own analysis. It has no credentials and no names of private modules. It does
-have the names and addresses of the nodes. The node keeps serving meanwhile.
+have the names and addresses of the nodes. The node keeps serving meanwhile. The profile
+goroutineleak.pprof has the goroutines that are blocked and can never wake up.
 
 The default FILE is modmirror-debug-TIME.tar.gz, and - is standard output. If a part fails, the
 command names it, writes the others, and exits with 1.`,

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"modmirror/cmd/internal/api"
+	"modmirror/mirror/artifact"
 )
 
 // partTimeout is the timeout for collecting one file, not counting the duration of a CPU profile.
@@ -55,6 +56,8 @@ func Collect(ctx context.Context, seconds int, node api.Transport) *Archive {
 			a.files[part] = b
 		case errors.Is(ctx.Err(), context.DeadlineExceeded):
 			a.Failed[part] = fmt.Sprintf("no response within %v", wait)
+		case part == leaksFile && errors.Is(err, artifact.ErrBadRequest):
+			// A node of 0.12.0 has no such profile.
 		default:
 			a.Failed[part] = concealer{}.text(err.Error())
 		}
@@ -70,6 +73,7 @@ func Collect(ctx context.Context, seconds int, node api.Transport) *Archive {
 		ask(cpuFile, strconv.Itoa(seconds), time.Duration(seconds)*time.Second+partTimeout)
 		ask(mutexFile, "", partTimeout)
 	}
+	ask(leaksFile, "", partTimeout) // runs a garbage collection, which would distort the CPU profile
 	g.Wait()
 
 	a.Parts = slices.Sorted(maps.Keys(a.files))

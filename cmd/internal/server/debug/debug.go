@@ -38,6 +38,7 @@ import (
 // Names of the files in the debug archive.
 const (
 	goroutinesFile = "goroutines.txt"
+	leaksFile      = "goroutineleak.pprof"
 	heapFile       = "heap.pprof"
 	cpuFile        = "cpu.pprof"
 	mutexFile      = "mutex.pprof"
@@ -84,7 +85,7 @@ func (n Node) Answer(r api.Request, q api.DebugQuery) ([]byte, error) {
 	switch part {
 	case goroutinesFile:
 		return stacks(), nil
-	case heapFile, mutexFile:
+	case heapFile, mutexFile, leaksFile:
 		var b bytes.Buffer
 		err := pprof.Lookup(strings.TrimSuffix(part, ".pprof")).WriteTo(&b, formatProtobuf)
 		return b.Bytes(), err

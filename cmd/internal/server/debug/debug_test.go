@@ -53,7 +53,8 @@ func TestPartsFailAlone(t *testing.T) {
 			return []byte("ok"), nil
 		}))
 		failed := map[string]string{statusFile: "no response within 20s", goroutinesFile: "broken"}
-		if !maps.Equal(a.Failed, failed) || !slices.Equal(a.Parts, []string{clusterFile, cpuFile, heapFile, metricsFile, mutexFile, settingsFile}) {
+		parts := []string{clusterFile, cpuFile, leaksFile, heapFile, metricsFile, mutexFile, settingsFile}
+		if !maps.Equal(a.Failed, failed) || !slices.Equal(a.Parts, parts) {
 			t.Errorf("the archive has %q, and lacks %q", a.Parts, a.Failed)
 		}
 	})
