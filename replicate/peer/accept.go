@@ -1,6 +1,7 @@
 package peer
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -78,7 +79,8 @@ func (l *Link) handshake(c *conn) {
 	var offer clientOffer
 	tc := tls.Server(c, l.serverTLS(&offer))
 	if err := tc.HandshakeContext(ctx); err != nil {
-		if r := acceptRefusal(err, offer, l.config.Credentials.Name(), l.config.now()); r != nil {
+		creds := l.config.Credentials
+		if r := cmp.Or(acceptRefusal(err, offer, creds.Name(), l.config.now()), refuseUnusable(creds)); r != nil {
 			l.logRefusal(c.RemoteAddr().String(), r)
 		} else {
 			l.log.Debug("a handshake was aborted", "from", c.RemoteAddr().String(), "err", err)

@@ -37,6 +37,9 @@ func (l *Link) dialTLS(ctx context.Context, addr, proto string, stall time.Durat
 	tc := tls.Client(c, l.clientTLS(proto))
 	if err := tc.HandshakeContext(ctx); err != nil {
 		c.Close()
+		if r := refuseUnusable(l.config.Credentials); r != nil {
+			err = r
+		}
 		err = l.explainDialError(err, addr)
 		l.metrics.dialRefused(ClassOf(err))
 		return nil, err

@@ -86,6 +86,32 @@ func refuseToken(theirs, ours string) *Refusal {
 		describeCredentials(theirs), describeCredentials(ours), sameTokenAdvice)
 }
 
+// refuseUnusable returns a refusal if crypto/tls cannot use this end's certificate with any peer.
+// For example, GODEBUG=tlsauth=no256ecc forbids the Ed25519 keys that come from the cluster token.
+// The error of crypto/tls names the setting, but the alert of a failed handshake does not.
+func refuseUnusable(c Credentials) *Refusal {
+	cert, err := c.Certificate()
+	if err != nil {
+		return nil // the handshake has reported that error
+	}
+
+	anyPeer := tls.ClientHelloInfo{
+		SupportedVersions: []uint16{tls.VersionTLS13},
+		SignatureSchemes: []tls.SignatureScheme{
+			tls.Ed25519, tls.PSSWithSHA256, tls.MLDSA44, tls.MLDSA65, tls.MLDSA87,
+			tls.ECDSAWithP256AndSHA256, tls.ECDSAWithP384AndSHA384, tls.ECDSAWithP521AndSHA512,
+		},
+	}
+	err = anyPeer.SupportsCertificate(cert)
+	if err == nil {
+		return nil
+	}
+	return Refuse(WrongProtocol, "this process cannot use its %v key for the internal port (%v): "+
+		"if GODEBUG forbids it, remove that setting, "+
+		"or give all nodes and commands certificates with an allowed type of key (--peer-ca, --peer-cert, --peer-key)",
+		cert.Leaf.PublicKeyAlgorithm, err)
+}
+
 // clientOffer summarizes a client's TLS ClientHello, to help explain a failed handshake.
 type clientOffer struct {
 	name          string // the client's Credentials.Name
@@ -137,7 +163,11 @@ func dialRefusal(err error, addr string, leaf *x509.Certificate, now time.Time) 
 		r = Refuse(NoCertificate, "it requires a certificate, but this node did not present one")
 	case isAlert(err, alertProtocolVersion):
 		r = Refuse(OldTLS, "it does not speak TLS 1.3: is this the address of another node's --peer-listen?")
-	case isAlert(err, alertNoProtocol, alertHandshakeFailure):
+	case isAlert(err, alertHandshakeFailure):
+		r = Refuse(WrongProtocol, "it has no TLS algorithm in common with this node: "+
+			"check GODEBUG on both machines for tlsauth and tlskex, which restrict the algorithms, "+
+			"and that this is the address of another node's --peer-listen")
+	case isAlert(err, alertNoProtocol):
 		r = Refuse(WrongProtocol, "it speaks none of the protocols that nodes speak: is this the address of another node's --peer-listen, and of a compatible version?")
 	default:
 		var notTLS tls.RecordHeaderError
