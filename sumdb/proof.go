@@ -131,9 +131,6 @@ func ParseProof(data []byte) (Proof, error) {
 	if _, err := dec.Token(); !errors.Is(err, io.EOF) {
 		return Proof{}, errors.New("proof: trailing data")
 	}
-
-	// A node of an older release sends the note as it is in the catalog.
-	p.TreeHead = string(withoutOtherKeys(p.Database, []byte(p.TreeHead)))
 	return p, nil
 }
 

@@ -2,7 +2,6 @@ package sumdb
 
 import (
 	"bytes"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
@@ -10,7 +9,6 @@ import (
 	"testing"
 
 	"golang.org/x/mod/module"
-	"golang.org/x/mod/sumdb/note"
 
 	"modmirror/mirror/artifact"
 	"modmirror/sumdb/sumdbtest"
@@ -295,7 +293,7 @@ func TestCachedRepliesShareTheirNote(t *testing.T) {
 
 func TestProofHasOnlyTheVerifiedSignature(t *testing.T) {
 	t.Parallel()
-	p, m, db, key := madeProof(t)
+	p, _, db, key := madeProof(t)
 	want := p.TreeHead
 	text, signature, _ := strings.Cut(want, "\n\n")
 	h, err := parseHead(key, []byte(text+"\n\n"+sumdbtest.LargeSignature(db.Name(), 1)+signature))
@@ -303,26 +301,8 @@ func TestProofHasOnlyTheVerifiedSignature(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	t.Run("from this release", func(t *testing.T) {
-		manifest := artifact.Manifest{Record: artifact.Record{Database: db.Name()}}
-		if got := newProof(manifest, h.note).TreeHead; got != want {
-			t.Errorf("tree head = %q, want %q", got, want)
-		}
-	})
-
-	t.Run("from an older release", func(t *testing.T) {
-		p.TreeHead = string(h.note)
-		data, err := json.Marshal(p)
-		if err != nil {
-			t.Fatal(err)
-		}
-
-		got, err := ParseProof(data)
-		if err == nil {
-			_, err = got.Check(m, []note.Verifier{key})
-		}
-		if err != nil || got.TreeHead != want {
-			t.Errorf("tree head = %q, %v, want %q", got.TreeHead, err, want)
-		}
-	})
+	manifest := artifact.Manifest{Record: artifact.Record{Database: db.Name()}}
+	if got := newProof(manifest, h.note).TreeHead; got != want {
+		t.Errorf("tree head = %q, want %q", got, want)
+	}
 }

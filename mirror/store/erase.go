@@ -157,7 +157,9 @@ func (s *Store) versionAt(file string, offset int64) module.Version {
 // versionOf returns the module version to which a quarantined download belongs.
 func (area *quarantineArea) versionOf(digest string) module.Version {
 	meta, _ := readMetadata[Quarantined](&area.holdingArea, digest)
-	path, version, _ := strings.Cut(cmp.Or(meta.Module, artifact.ModuleInOldReason(meta.Reason)), "@")
+	// In the files of early releases, only the first word of the reason has the version.
+	inReason, _, _ := strings.Cut(meta.Reason, " ")
+	path, version, _ := strings.Cut(cmp.Or(meta.Module, inReason), "@")
 	return module.Version{Path: path, Version: version}
 }
 

@@ -13,8 +13,7 @@ import (
 	"modmirror/mirror/base/printable"
 )
 
-// removalText matches the start of a mirror's refusal of a removed version. Release 0.11.0 sends
-// only this text, without the code of [artifact.ErrRemoved].
+// removalText matches the words before the reason in a mirror's refusal of a removed version.
 var removalText = regexp.MustCompile(`^\S+@\S+ was removed from this mirror: `)
 
 // removalOf converts a mirror's refusal of a removed version into a block for m, leaving its Time

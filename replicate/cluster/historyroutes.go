@@ -3,7 +3,6 @@ package cluster
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"net/http"
 
 	"modmirror/replicate/history"
@@ -55,10 +54,6 @@ func (w *historyWatcher) ask(ctx context.Context, address string, last answer) (
 
 	q := peer.Request{Addr: address, Path: peer.HistoryPath + "?known=" + last.Digest}
 	body, err := w.link.Call(ctx, q, nil, maxHistorySize)
-	if r, ok := errors.AsType[*peer.Refusal](err); ok && r.Stranger != nil { // an older release
-		state := history.State{Cluster: r.Stranger.Cluster, Incomplete: true}
-		return answer{Name: r.Stranger.Name, Digest: state.Digest(), State: state}, nil
-	}
 	if err != nil {
 		return a, err
 	}

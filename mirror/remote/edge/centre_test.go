@@ -50,8 +50,7 @@ type fakeCentre struct {
 	changed  chan struct{}
 	answerer func(*http.Request) (*http.Response, error) // nil: answer
 
-	takesAddresses bool
-	addresses      int // how many it has received
+	addresses int // how many it has received
 }
 
 func newSigner(t *testing.T) (note.Signer, string) {
@@ -217,10 +216,8 @@ func (c *fakeCentre) answer(r *http.Request) (*http.Response, error) {
 		for _, row := range q.Rows {
 			c.rows[row.Client] = row.Count
 		}
-		if c.takesAddresses {
-			c.addresses += len(q.Addresses)
-			answer = Receipt{Addresses: true}
-		}
+		c.addresses += len(q.Addresses)
+		answer = Receipt{}
 	}
 	body, _ := json.Marshal(answer)
 	w := httptest.NewRecorder()

@@ -31,7 +31,7 @@ func (c *Client) sendRefusals(ctx context.Context) {
 			continue
 		}
 
-		if _, err := c.sendBatch(ctx, Batch{Refusals: unsent}); err == nil {
+		if err := c.sendBatch(ctx, Batch{Refusals: unsent}); err == nil {
 			unsent = nil
 		}
 	}

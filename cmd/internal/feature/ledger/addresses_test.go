@@ -1,19 +1,14 @@
 package ledger
 
 import (
-	"context"
-	"encoding/json"
 	"fmt"
 	"net/http"
-	"net/http/httptest"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"modmirror/mirror/base/fairshare"
-	"modmirror/mirror/guard/ledger"
-	"modmirror/replicate/peer"
 )
 
 func requestFrom(address, token string) *http.Request {
@@ -86,21 +81,6 @@ func TestDownloadWithoutAnAddressIsNoted(t *testing.T) {
 		wantTrace(t, s, "admin", "ci", "198.51.100.1", before.UTC().Format(time.RFC3339))
 		wantTrace(t, s, "admin", "ci&since=30m", "198.51.100.1")
 	})
-}
-
-// olderNode responds like a release that knows no addresses.
-type olderNode struct{}
-
-func (olderNode) Do(context.Context, peer.Request) (*http.Response, error) {
-	w := httptest.NewRecorder()
-	err := json.NewEncoder(w).Encode(nodeAnswer{Coverage: ledger.Coverage{Nodes: []string{"OLD"}}})
-	return w.Result(), err
-}
-
-func TestOlderNodeIsNamed(t *testing.T) {
-	s, _ := open(t, peer.Member{ID: "OLD", Name: "n2"})
-	s.config.Link = olderNode{}
-	wantTrace(t, s, "admin", "ci", "", "node n2: "+noAddresses)
 }
 
 // BenchmarkHitWithToken is the work for the login and the ledger of a private zip.
