@@ -32,7 +32,7 @@ func TestReleaseImportsBundles(t *testing.T) {
 	g.WantResponse(inner, harness.ArtifactPath(denied, artifact.Zip), http.StatusForbidden, "licence")
 }
 
-// A bundle of 0.11.0 that has only the rules tells of a deleted tag in those rules, and in no list.
+// A deleted tag that a bundle of the last release has brought stays deleted under newer rules.
 func TestDeletedTagOutlastsTheRulesOfTheRelease(t *testing.T) {
 	t.Parallel()
 	g, h := newAirGap(t), hostWithReleaseBranch(t)
