@@ -30,7 +30,7 @@ type Uploaded struct {
 
 // CheckUploadable returns an error unless the configuration and the removals allow an upload of mv.
 func (f *Fetcher) CheckUploadable(ctx context.Context, mv module.Version) error {
-	if !f.config.Resolver.TakesUploads(mv.Path) {
+	if !f.config.Resolver.Source(mv.Path).IsCatalog {
 		return artifact.Rejected("this mirror accepts no uploads for %s; check the module path, "+
 			"or ask the operator for a private entry with `uploads: true`", mv.Path)
 	}

@@ -56,7 +56,7 @@ func (n *Node) warnOfLeavingGit(old, next config.Private) (warnings []string) {
 // logUnfetchedTags covers an entry that changed during a restart. The node then knows only the tags
 // in the version lists that its catalog has saved.
 func (n *Node) logUnfetchedTags(ctx context.Context) {
-	takesUploads := n.modules.Resolver.TakesUploads
+	takesUploads := func(path string) bool { return n.modules.Resolver.Source(path).IsCatalog }
 	if !slices.ContainsFunc(n.privateModules.Served(), takesUploads) {
 		return
 	}

@@ -51,7 +51,7 @@ func (f *Filter) Deliverable(ctx context.Context, req artifact.Request) (*resolv
 	if req.OnlyHeld {
 		return f.onlyHeld(ctx, req)
 	}
-	if req.CachedOnly || r.IsOffline() {
+	if req.CachedOnly || !r.Source(req.Module.Path).CanBeAsked {
 		return r.ListOrLatest(ctx, req, nil)
 	}
 
@@ -74,7 +74,7 @@ func (f *Filter) Deliverable(ctx context.Context, req artifact.Request) (*resolv
 			return a, retry.MarkSince(obstacle, blockedSince)
 		case inCluster:
 			return a, obstacle
-		case r.ListsWait(req.Module.Path):
+		case r.Source(req.Module.Path).ListsWait:
 			return a, r.Health.MarkOutage(req.Module.Path, obstacle)
 		}
 		return a, nil
@@ -86,7 +86,7 @@ func (f *Filter) Deliverable(ctx context.Context, req artifact.Request) (*resolv
 func (f *Filter) omitUnusable(ctx context.Context, req artifact.Request, whole *resolve.Answer,
 	start time.Time) (a *resolve.Answer, obstacle error) {
 	a = whole
-	if req.Op == artifact.OpLatest && !req.Tagged && f.config.Private.IsFromGit(req.Module.Path) {
+	if req.Op == artifact.OpLatest && !req.Tagged && f.config.Resolver.Source(req.Module.Path).HasHead {
 		a = f.config.Resolver.Head(ctx, req.Module.Path, a, start)
 	}
 

@@ -43,7 +43,7 @@ func (f *Filter) checkFetch(ctx context.Context, req artifact.Request, missing m
 
 // isGitTag reports whether a download of mv could make a tag permanent.
 func (f *Filter) isGitTag(mv module.Version) bool {
-	return f.config.Private.IsFromGit(mv.Path) && !module.IsPseudoVersion(mv.Version)
+	return f.config.Resolver.Source(mv.Path).TagsCanChange && !module.IsPseudoVersion(mv.Version)
 }
 
 // isRefreshed reports whether the source has responded after a client got a stale answer. An answer

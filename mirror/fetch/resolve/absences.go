@@ -39,7 +39,7 @@ func (r *Resolver) NoteAbsent(key, path string, err error) error {
 
 	// The original error takes much more memory than its message and codes.
 	text := printable.Truncate(err.Error(), artifact.MaxReason)
-	ttl := r.config.ttlOf(path, r.config.NegativeTTL)
+	ttl := r.Source(path).NotFoundTTL
 	r.absent.Put(key, artifact.Absence{Text: text, Codes: artifact.CodesOf(err)}, int64(len(text)), ttl)
 	return &CacheableError{err}
 }

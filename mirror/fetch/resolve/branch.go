@@ -78,7 +78,7 @@ func (b *branches) last(ctx context.Context, mv module.Version, last artifact.Re
 	}
 
 	found := lastResponse{rule: forNothing, answer: b.responses.lastQuery(ctx, mv), branch: &last}
-	isRecent := age <= maxBranchAge || b.config.isOffline()
+	isRecent := age <= maxBranchAge || !b.config.sources.Of(mv.Path).CanBeAsked
 	if found.answer != nil && isRecent && !b.isOvertaken(ctx, mv.Path, last) {
 		found.rule = forBranch
 	}
@@ -99,7 +99,7 @@ func (b *branches) noteFailedSearch(mv module.Version, arrived time.Time) time.T
 
 // isOvertaken reports whether a later version has appeared since the response for a branch expired.
 func (b *branches) isOvertaken(ctx context.Context, path string, last artifact.Response) bool {
-	return b.hasLaterVersion(ctx, path, last.Body, last.At.Add(b.config.ttlOf(path, b.config.ListTTL)))
+	return b.hasLaterVersion(ctx, path, last.Body, last.At.Add(b.config.sources.Of(path).QueryTTL))
 }
 
 // hasLaterVersion reports whether a version that may descend from the one in an info has been listed
@@ -111,7 +111,7 @@ func (b *branches) hasLaterVersion(ctx context.Context, path string, body []byte
 			return false
 		}
 		info, _ := artifact.ParseInfo(b.InfoOf(ctx, module.Version{Path: path, Version: version}).Body)
-		if b.config.isOffline() { // no query could clear a false suspicion
+		if !b.config.sources.Of(path).CanBeAsked { // no query could clear a false suspicion
 			return info.Time.After(tip.Time)
 		}
 		return info.Time.IsZero() || !info.Time.Before(tip.Time)
@@ -176,7 +176,7 @@ func (b *branches) recheck(path string) {
 			}
 
 			// While the response is cached, a query would not reach the source.
-			if left := b.config.ttlOf(path, b.config.ListTTL) - time.Since(last.At); left > 0 {
+			if left := b.config.sources.Of(path).QueryTTL - time.Since(last.At); left > 0 {
 				time.AfterFunc(left, func() { b.recheck(path) })
 				return nil, nil
 			}

@@ -76,7 +76,7 @@ func (r *Resolver) storeListing(ctx context.Context, path string, list, latest [
 			return err
 		}
 		l.Latest, l.LatestAt = e.answer.Body, at
-		if r.config.IsEdge || r.IsOffline() { // other mirrors get @latest from git
+		if source := r.Source(path); source.IsRelay || !source.CanBeAsked { // other mirrors get @latest from git
 			r.MarkPackage(ctx, path, "")
 		}
 	}
@@ -112,7 +112,7 @@ func (r *Resolver) ImportListing(ctx context.Context, path string, list, latest 
 	}
 
 	defer r.UpdateLists(ctx, path)
-	if list != nil && r.IsOffline() { // other mirrors have a source of their own
+	if list != nil && !r.Source(path).CanBeAsked { // other mirrors have a source of their own
 		notes, _ := artifact.ParseListNotes(list, path)
 		if err := r.adoptNotes(ctx, path, notes, artifact.ParseList(list, path)); err != nil {
 			return err

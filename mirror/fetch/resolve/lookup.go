@@ -27,7 +27,7 @@ var noLastResponse = lastResponse{rule: forNothing}
 // held versions. If there is none, it uses the held versions, and then those with any artifact. So
 // "go list -m -u all" works in an outage, even if no client has requested the list before.
 func (p *pathCache) lookUp(ctx context.Context, path string) (*entry, error) {
-	if p.IsOffline() { // clients could not download other versions
+	if !p.Source(path).CanBeAsked { // clients could not download other versions
 		if e, err := p.fromHeld(ctx, path); !artifact.IsAbsent(err) {
 			return e, err
 		}
@@ -98,7 +98,7 @@ func (p *pathCache) asLast(ctx context.Context, path string, e *entry) lastRespo
 	mayHaveAppeared := e.notFoundErr != nil && !p.dirs.isOnSearchPath(ctx, module.Version{Path: path})
 	if mayHaveAppeared && !p.isListedAsNoModule(ctx, path) {
 		last.rule = for404
-	} else if mayHaveAppeared || p.ListsWait(path) {
+	} else if mayHaveAppeared || p.Source(path).ListsWait {
 		last.rule = forGitList
 	}
 	return last
@@ -161,7 +161,7 @@ func (r *Resolver) lastInfo(ctx context.Context, mv module.Version) lastResponse
 	switch {
 	case lacksList && r.dirs.isOnSearchPath(ctx, mv):
 		return lastResponse{notFound: r.repeatNotFound(mv, last), rule: forDirectory}
-	case ok && !r.TakesUploads(mv.Path):
+	case ok && !r.Source(mv.Path).IsCatalog:
 		return lastResponse{notFound: r.repeatNotFound(mv, last), rule: for404}
 	}
 	return noLastResponse
@@ -195,7 +195,7 @@ func (r *Resolver) repeatNotFound(mv module.Version, last artifact.Response) err
 	text := fmt.Sprintf("%s: the source had no such %s when it was last queried (recorded at %s)",
 		mv, missing, last.At.UTC().Format(time.RFC3339))
 	err := artifact.Absence{Text: text, Codes: last.Codes}
-	if r.IsOffline() {
+	if !r.Source(mv.Path).CanBeAsked {
 		return &CacheableError{err}
 	}
 	return fmt.Errorf("%w; %w", err, artifact.ErrStaleNotFound)

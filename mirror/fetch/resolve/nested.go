@@ -29,7 +29,7 @@ func (r *Resolver) markQuestion(path string) question {
 
 // packageError returns the 404 for the @latest of a path that is a package of its parent module, or nil.
 func (r *Resolver) packageError(ctx context.Context, path string) error {
-	if !r.config.mayBeFromGit(path) {
+	if !r.Source(path).HasFacts {
 		return nil
 	}
 
@@ -56,7 +56,7 @@ func PackageCodes(err error) string {
 
 // MarkPackage records that a path is a package of its parent module. Empty codes undo that.
 func (r *Resolver) MarkPackage(ctx context.Context, path, codes string) {
-	if !r.config.mayBeFromGit(path) || codes == PackageCodes(r.packageError(ctx, path)) {
+	if !r.Source(path).HasFacts || codes == PackageCodes(r.packageError(ctx, path)) {
 		return
 	}
 
@@ -70,7 +70,7 @@ func (r *Resolver) MarkPackage(ctx context.Context, path, codes string) {
 	if err := r.Index.PublishResponses(commitCtx, []artifact.Response{response}); err != nil {
 		return // the next batch commits it
 	}
-	if codes != "" && !r.config.IsEdge {
+	if codes != "" && !r.Source(path).IsRelay {
 		r.announceMark(ctx, path)
 	}
 }
@@ -136,7 +136,7 @@ func (r *Resolver) WithoutFormerVersions(ctx context.Context, path string, list 
 	}
 
 	var tags []string
-	if r.IsOffline() { // its cached lists have only held versions
+	if !r.Source(path).CanBeAsked { // its cached lists have only held versions
 		l, _ := r.Index.Listing(ctx, path)
 		tags = l.Versions
 	} else if e := r.list.previous(ctx, path); e != nil {

@@ -12,15 +12,10 @@ import (
 // Only git shows that a tag is gone (withdrawn.go), or that a path is a package of its parent module
 // (nested.go). This file passes both facts on to followers and offline mirrors.
 
-// mayBeFromGit reports whether a module comes from git, or from a mirror that may read it from git.
-func (c *Config) mayBeFromGit(path string) bool {
-	return c.Private.IsServed(path) && !c.Private.IsFromUploads(path)
-}
-
 // WithNotes adds the [artifact.ListNotes] to a list. A module that has ever had notes keeps them,
 // even if they are empty, so that an incremental export carries their end too.
 func (r *Resolver) WithNotes(ctx context.Context, path string, list *Answer) *Answer {
-	if !r.config.mayBeFromGit(path) {
+	if !r.Source(path).HasFacts {
 		return list
 	}
 
@@ -37,7 +32,7 @@ func (r *Resolver) WithNotes(ctx context.Context, path string, list *Answer) *An
 
 // ImportDeletedTags withdraws versions at an offline mirror, until their module's next list has them.
 func (r *Resolver) ImportDeletedTags(ctx context.Context, path string, versions []string) error {
-	if len(versions) == 0 || !r.IsOffline() || !r.config.mayBeFromGit(path) {
+	if len(versions) == 0 || r.Source(path).CanBeAsked || !r.Source(path).HasFacts {
 		return nil
 	}
 
@@ -53,7 +48,7 @@ func (r *Resolver) ImportDeletedTags(ctx context.Context, path string, versions 
 
 // adoptNotes stores the notes in another mirror's list. A listed version is no longer withdrawn.
 func (r *Resolver) adoptNotes(ctx context.Context, path string, notes artifact.ListNotes, listed []string) error {
-	if !r.config.mayBeFromGit(path) {
+	if !r.Source(path).HasFacts {
 		return nil
 	}
 

@@ -34,7 +34,7 @@ type Filter func(ctx context.Context, a *Answer, start time.Time) (*Answer, erro
 func (r *Resolver) await(ctx context.Context, req artifact.Request, request requester, filter Filter) (got result) {
 	left, isLimited := stall.TimeLeft(ctx)
 	lacksTime := isLimited && left < r.config.Retry.Window
-	s := situation{windowOver: lacksTime || r.IsOffline()}
+	s := situation{windowOver: lacksTime || !r.Source(req.Module.Path).CanBeAsked}
 
 	var v verdict
 	var since time.Time // when the client began to wait for the source
@@ -118,7 +118,7 @@ func (r *Resolver) faultOf(path string, err error) fault {
 		return busy
 	case errors.Is(err, flight.ErrBusy) && r.Health.MayWork(path):
 		return rejecting
-	case artifact.IsFailure(err), r.IsOffline():
+	case artifact.IsFailure(err), !r.Source(path).CanBeAsked:
 		return down
 	case isDown(err):
 		return searchFailed
@@ -153,15 +153,10 @@ func (r *Resolver) markForRetry(mv module.Version, got result, start time.Time) 
 	}
 
 	isUnmarked := retry.Of(err) == nil && errors.Is(err, artifact.ErrUnavailable) && !errors.Is(err, flight.ErrBusy)
-	if !isUnmarked || !r.config.Private.IsFromGit(path) {
+	if !isUnmarked || !r.Source(path).HasUnmarkedFaults {
 		return err
 	}
 	return r.Health.MarkOutage(path, retry.MarkSince(err, start.Add(r.config.StaleWait-r.config.Retry.Window)))
-}
-
-// ListsWait reports whether the list and @latest of a module wait for the retry window.
-func (r *Resolver) ListsWait(path string) bool {
-	return r.config.Private.IsFirstHand(path) || r.config.Direct && !r.config.Private.IsServed(path)
 }
 
 // IsAvailable reports whether new versions of a module can be fetched. Call it after List or Latest

@@ -132,7 +132,7 @@ func shard(path string, n int) int {
 
 // cached returns the result for a client, unless it must wait for a refresh; see [pathCache].
 func (p *pathCache) cached(ctx context.Context, path string, cachedOnly bool) (_ result, ok bool) {
-	if p.TakesUploads(path) {
+	if p.Source(path).IsCatalog {
 		a, err := p.fromUploads(ctx, p.op, path, cachedOnly)
 		return result{answer: a, outcome: artifact.OutcomeHit, err: err}, true
 	}
@@ -148,11 +148,11 @@ func (p *pathCache) cached(ctx context.Context, path string, cachedOnly bool) (_
 			p.responses.noteCacheHit(p.questionOf(p.op, module.Version{Path: path}))
 			return result{err: err}, true
 		}
-	case e.isYounger(p.config.listTTL(path)) || cachedOnly:
+	case e.isYounger(p.Source(path).ListTTL) || cachedOnly:
 		return result{answer: e.answer, outcome: artifact.OutcomeHit}, true
 	case e.hasJustFailed():
 		return result{err: e.failure, last: p.asLast(ctx, path, e)}, true
-	case e.isYounger(2*p.config.ListTTL) && !p.config.Private.IsFirstHand(path):
+	case e.isYounger(2*p.config.ListTTL) && p.Source(path).ServesExpired:
 		p.refreshLater(path)
 		return result{answer: e.answer.As(artifact.Expired), outcome: artifact.OutcomeStale}, true
 	}

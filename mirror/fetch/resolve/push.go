@@ -13,49 +13,6 @@ import (
 	"modmirror/mirror/fetch/health"
 )
 
-// Developers expect "go get" to work right after "git push", so answers about modules from git have
-// their own maximum ages, listed below. The git source itself limits the requests to the git host.
-//
-//	a missing version                       0
-//	a missing module, a branch              5s, including the time in the git source's own cache
-//	a list, @latest                         FirstHandTTL, counted from when the source read the tags
-//	after a push event                      0
-
-// ttlOf returns how long to cache a "not found" or a query result for a module. It shortens the
-// given ttl for modules that come from git or from uploads.
-func (c *Config) ttlOf(modulePath string, ttl time.Duration) time.Duration {
-	if c.Private.IsFirstHand(modulePath) {
-		return min(ttl, artifact.MirrorLag)
-	}
-	return ttl
-}
-
-// listTTL returns the age at which a module's list or @latest is refreshed.
-func (c *Config) listTTL(modulePath string) time.Duration {
-	if c.FirstHandTTL > 0 && c.Private.IsFirstHand(modulePath) {
-		return c.FirstHandTTL
-	}
-	return c.ListTTL
-}
-
-// listBudget returns the timeout for a list or @latest request. Modules from git may get a longer
-// timeout, because the request can trigger a git fetch.
-func (c *Config) listBudget(modulePath string) time.Duration {
-	if c.Private.IsFromGit(modulePath) {
-		return max(c.ListBudget, c.queryBudget(modulePath))
-	}
-	return c.ListBudget
-}
-
-// queryBudget returns the timeout for a query. An edge cannot see whether a clone is arriving at its
-// centre, so it leaves it to the centre to give up on a git host.
-func (c *Config) queryBudget(modulePath string) time.Duration {
-	if c.IsEdge && c.Private.IsFromGit(modulePath) {
-		return max(c.Flights.FetchBudget, c.Flights.ClientWait+c.StaleWait)
-	}
-	return c.Flights.FetchBudget
-}
-
 // BudgetForEdge returns how long a centre lets a list or query of an edge go without progress, over
 // all attempts. It leaves time to fall back on the last list.
 func (r *Resolver) BudgetForEdge() time.Duration {
@@ -72,7 +29,7 @@ const maxPushRefreshes = 8
 // reported a push. root is the module path of the repository. Pushed blocks for at most
 // [Settings.StaleWait].
 func (r *Resolver) Pushed(ctx context.Context, root string) {
-	if !r.config.Private.IsFromGit(root) {
+	if !r.Source(root).SendsPushes {
 		return
 	}
 
@@ -137,12 +94,12 @@ func (r *Resolver) forgetRepository(ctx context.Context, root string) {
 func (p *pathCache) expire(path string) bool {
 	defer p.lock(path)()
 	e, ok := p.memory.Get(path)
-	if !ok || !e.isYounger(p.config.listTTL(path)) {
+	if !ok || !e.isYounger(p.Source(path).ListTTL) {
 		return false
 	}
 
 	old := *e
-	old.validAt = time.Now().Add(-p.config.listTTL(path))
+	old.validAt = time.Now().Add(-p.Source(path).ListTTL)
 	p.memory.Put(path, &old, old.cost(), noExpiry)
 	return true
 }

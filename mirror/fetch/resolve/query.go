@@ -19,7 +19,7 @@ func queryKey(mv module.Version) string { return "query " + mv.Path + "@" + mv.V
 // Query returns the .info file of the version that a branch, a commit or a version prefix resolves
 // to. It fails if the source does; see [Resolver.QueryOrRepeat].
 func (r *Resolver) Query(ctx context.Context, mv module.Version, cachedOnly bool) (*Answer, artifact.Outcome, error) {
-	if r.TakesUploads(mv.Path) {
+	if r.Source(mv.Path).IsCatalog {
 		a, err := r.queryUploads(ctx, mv)
 		return a, artifact.OutcomeHit, err
 	}
@@ -30,14 +30,14 @@ func (r *Resolver) Query(ctx context.Context, mv module.Version, cachedOnly bool
 		return e.answer, artifact.OutcomeHit, nil
 	case cachedOnly:
 		return nil, 0, artifact.NotExist("%s: not stored", mv)
-	case r.IsOffline():
+	case !r.Source(mv.Path).CanBeAsked:
 		return nil, 0, fmt.Errorf("%s: %w", mv, artifact.ErrOffline)
 	case err != nil:
 		r.responses.noteCacheHit(r.questionOf(artifact.OpQuery, mv))
 		return nil, 0, err
 	}
 
-	job := r.config.Flights.Job(queryKey(mv), r.config.queryBudget(mv.Path), r.refreshSlots())
+	job := r.config.Flights.Job(queryKey(mv), r.Source(mv.Path).QueryBudget, r.refreshSlots())
 	e, outcome, err := flight.Do(ctx, job, func(ctx context.Context) (*entry, error) {
 		asked := r.questionOf(artifact.OpQuery, mv)
 		e, err := r.askOwner(ctx, artifact.Question{Op: artifact.OpQuery, Module: mv})
@@ -66,7 +66,7 @@ func (r *Resolver) noteQuery(ctx context.Context, asked question, e *entry, err 
 	if !isDown(err) {
 		r.branches.failing.Delete(mv)
 	}
-	if errors.Is(err, artifact.ErrWithheld) && r.config.Private.IsServed(mv.Path) {
+	if errors.Is(err, artifact.ErrWithheld) && !r.Source(mv.Path).IsPublic {
 		r.forgetBranch(ctx, asked)
 	}
 	if err != nil {
@@ -104,7 +104,7 @@ func (r *Resolver) queryUpstream(ctx context.Context, mv module.Version) (*entry
 	}
 
 	e := newEntry(artifact.OpQuery, reply)
-	e.validAt = time.Now()                        // ttlOf allows for the git source's own cache
+	e.validAt = time.Now()                        // QueryTTL allows for the git source's own cache
 	if privateEpoch == r.config.Private.Epoch() { // otherwise the module may have another source now
 		r.putQuery(mv, e)
 	}
@@ -112,7 +112,7 @@ func (r *Resolver) queryUpstream(ctx context.Context, mv module.Version) (*entry
 }
 
 func (r *Resolver) putQuery(mv module.Version, e *entry) {
-	left := r.config.ttlOf(mv.Path, r.config.ListTTL) - time.Since(e.validAt)
+	left := r.Source(mv.Path).QueryTTL - time.Since(e.validAt)
 	if left > 0 && e.staleness == artifact.Fresh {
 		r.queries.Put(queryKey(mv), e, e.cost(), left)
 	}

@@ -28,7 +28,7 @@ func (p *pathCache) request(ctx context.Context, req artifact.Request, start tim
 	switch {
 	case err == nil && e.failure != nil:
 		return result{err: e.failure, last: p.asLast(ctx, path, e)}
-	case err == nil && p.IsOffline():
+	case err == nil && !p.Source(path).CanBeAsked:
 		return result{answer: e.answer, outcome: artifact.OutcomeHit, err: e.notFoundErr}
 	case err == nil:
 		return result{answer: e.answer.As(e.staleness), outcome: outcome, err: e.notFoundErr}
@@ -55,7 +55,7 @@ func (p *pathCache) previous(ctx context.Context, path string) *entry {
 // client has been waiting since start.
 func (p *pathCache) lastRefresh(ctx context.Context, q artifact.Question, start time.Time) (*entry, error) {
 	path := q.Module.Path
-	if e, ok := p.memory.Get(path); ok && (e.hasJustFailed() || e.isYounger(p.config.listTTL(path))) {
+	if e, ok := p.memory.Get(path); ok && (e.hasJustFailed() || e.isYounger(p.Source(path).ListTTL)) {
 		return e, nil
 	}
 
@@ -66,7 +66,7 @@ func (p *pathCache) lastRefresh(ctx context.Context, q artifact.Question, start 
 // refreshJob returns the job under which a refresh runs. Its timeout is the upstream timeout, plus
 // 10s to look up a stale answer if the upstream fails.
 func (p *pathCache) refreshJob(path string) flight.Job {
-	return p.config.Flights.Job(p.key(path), p.config.listBudget(path)+10*time.Second, p.refreshSlots())
+	return p.config.Flights.Job(p.key(path), p.Source(path).ListBudget+10*time.Second, p.refreshSlots())
 }
 
 // joinRefresh starts or joins a refresh for a client that has been waiting since start. If the
@@ -98,7 +98,7 @@ func (p *pathCache) fresh(path string) *entry {
 	if err := p.Absent(p.key(path)); err != nil {
 		return &entry{notFoundErr: err}
 	}
-	if e, ok := p.memory.Get(path); ok && !e.outdated && e.isYounger(p.config.listTTL(path)) {
+	if e, ok := p.memory.Get(path); ok && !e.outdated && e.isYounger(p.Source(path).ListTTL) {
 		return e
 	}
 	return nil
@@ -127,7 +127,7 @@ func (p *pathCache) refresh(ctx context.Context, q artifact.Question) (*entry, e
 // answer, with that failure.
 func (p *pathCache) askOrFallBack(ctx context.Context, q artifact.Question) (*entry, error) {
 	path := q.Module.Path
-	if p.IsOffline() {
+	if !p.Source(path).CanBeAsked {
 		return p.readOrNotFound(ctx, path, p.lookUp, artifact.ErrOffline)
 	}
 
@@ -140,7 +140,7 @@ func (p *pathCache) askOrFallBack(ctx context.Context, q artifact.Question) (*en
 	}
 
 	asked := p.questionOf(p.op, module.Version{Path: path})
-	start, budget := time.Now(), p.config.listBudget(path)
+	start, budget := time.Now(), p.Source(path).ListBudget
 	askCtx, cancel := stall.WithBudget(ctx, budget)
 	e, err := p.askOwner(askCtx, q)
 	err = retry.ExplainTimeout(askCtx, p.config.Log, "the source", err)
@@ -163,7 +163,7 @@ func (p *pathCache) askOrFallBack(ctx context.Context, q artifact.Question) (*en
 	}
 	p.responses.noteNotFound(asked, err)
 
-	if PackageCodes(err) != "" && p.config.mayBeFromGit(path) {
+	if PackageCodes(err) != "" && p.Source(path).HasFacts {
 		p.unpublish(ctx, path)
 		return &entry{notFoundErr: err, heldCount: upstreamOnly}, nil
 	}
@@ -229,7 +229,7 @@ func (p *pathCache) readOrNotFound(ctx context.Context, path string,
 // answerPeer returns the upstream's answer for another node, using the cached answer if it is still
 // fresh.
 func (p *pathCache) answerPeer(ctx context.Context, path string) (*entry, error) {
-	if e, ok := p.memory.Get(path); ok && e.isYounger(p.config.listTTL(path)) {
+	if e, ok := p.memory.Get(path); ok && e.isYounger(p.Source(path).ListTTL) {
 		return e, nil
 	}
 

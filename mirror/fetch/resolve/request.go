@@ -20,7 +20,7 @@ func (r *Resolver) send(ctx context.Context, q artifact.Question) (artifact.Repl
 	reply, err := retry.Briefly(ctx, r.config.Retry, func(ctx context.Context) (artifact.Reply, error) {
 		return r.config.Upstream.Ask(ctx, q)
 	})
-	if r.config.IsEdge && retry.Of(err) != nil && time.Since(start) >= r.config.Flights.FetchBudget {
+	if r.Source(q.Module.Path).IsRelay && retry.Of(err) != nil && time.Since(start) >= r.config.Flights.FetchBudget {
 		// The centre has waited for the git host. A retry would make the client wait as long again.
 		err = artifact.WithText(context.DeadlineExceeded, err.Error())
 	}

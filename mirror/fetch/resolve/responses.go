@@ -42,7 +42,7 @@ type question struct {
 }
 
 func (r *Resolver) questionOf(op artifact.Op, mv module.Version) question {
-	return question{op, mv, r.config.Private.IsServed(mv.Path)}
+	return question{op, mv, r.Source(mv.Path).ComputesSums}
 }
 
 func (q question) id() artifact.ResponseID {
@@ -89,7 +89,7 @@ func (s *responses) note(q question, response artifact.Response) {
 
 // noteNotFound records err if it is a 404. One that may stem from an outage replaces no response.
 func (s *responses) noteNotFound(q question, err error) {
-	if !artifact.IsAbsent(err) || s.IsOffline() {
+	if !artifact.IsAbsent(err) || !s.Source(q.module.Path).CanBeAsked {
 		return
 	}
 	if isDown(err) {
@@ -153,7 +153,7 @@ func (s *responses) last(ctx context.Context, op artifact.Op, mv module.Version)
 		last = r.Response
 	}
 
-	if last.IsNotFound() && s.IsOffline() { // the 404 of an offline mirror names the remedy
+	if last.IsNotFound() && !s.Source(mv.Path).CanBeAsked { // the 404 of an offline mirror names the remedy
 		return artifact.Response{}, false
 	}
 	// A working source may complete the search that it gave up last time, however slowly.

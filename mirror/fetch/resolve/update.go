@@ -30,7 +30,7 @@ func (p *pathCache) notePublished(ctx context.Context, mv module.Version) {
 	if module.IsPseudoVersion(mv.Version) {
 		return // lists never contain pseudo-versions
 	}
-	if !p.IsOffline() && slices.Contains(e.versions, mv.Version) {
+	if p.Source(path).CanBeAsked && slices.Contains(e.versions, mv.Version) {
 		return // already listed
 	}
 

@@ -19,11 +19,6 @@ type uploads struct {
 	dirs    *directories
 }
 
-// TakesUploads reports whether a module's versions are uploaded to this cluster.
-func (u *uploads) TakesUploads(path string) bool {
-	return u.config.TakesUploads != nil && u.config.TakesUploads(path)
-}
-
 // fromUploads answers a list or @latest request.
 func (u *uploads) fromUploads(ctx context.Context, op artifact.Op, path string, cachedOnly bool) (*Answer, error) {
 	published, err := u.catalog.Index.Versions(ctx, path)

@@ -19,8 +19,7 @@ func (p *pathCache) sendList(ctx context.Context, q artifact.Question) (artifact
 	isNotFound := artifact.IsDefinitelyAbsent(err)
 	isEmpty := err == nil && len(list.Versions) == 0 && list.Commit == ""
 
-	// The primary of an edge has made this check. A private source withdraws a version by deleting its tag.
-	isChecked := p.config.SaveLatest != nil && !p.config.IsEdge && !p.config.Private.IsServed(path)
+	isChecked := p.config.SaveLatest != nil && p.Source(path).MayLoseLists
 	if !isChecked || !(isNotFound || isEmpty) {
 		return list, err
 	}
