@@ -12,6 +12,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/modfacts"
 	"modmirror/mirror/fetch"
 	"modmirror/mirror/fetch/resolve"
 	"modmirror/mirror/guard"
@@ -230,7 +231,7 @@ func (m *Mirror) openVersions(ctx context.Context, rd *reader, req artifact.Requ
 	} else {
 		c.answer, c.Outcome, err = m.config.Filter.Deliverable(ctx, req)
 	}
-	if resolve.PackageCodes(err) != "" && artifact.IsAbsentElsewhere(err) {
+	if modfacts.PlaceOf(err) == modfacts.PackageElsewhere {
 		c.answer, err = m.versionsBeforeMove(ctx, rd, req, cmp.Or(m.mayReadParent(ctx, rd, req, err), err))
 		return c, err
 	}
@@ -246,7 +247,9 @@ func (m *Mirror) openVersions(ctx context.Context, rd *reader, req artifact.Requ
 		return c, err
 	}
 	if req.Op == artifact.OpList {
-		c.answer = m.resolver.WithoutFormerVersions(ctx, req.Module.Path, c.answer)
+		if c.answer, err = m.resolver.WithoutFormerVersions(ctx, req.Module.Path, c.answer); err != nil {
+			return c, err
+		}
 	}
 	if rd.audience != guard.Public && m.isListFromProxy(req) {
 		if alias, err = m.config.Filter.NewestAlias(ctx, req.Module.Path); err != nil {
@@ -266,7 +269,7 @@ func (m *Mirror) openVersions(ctx context.Context, rd *reader, req artifact.Requ
 		err = m.resolver.CheckTag(ctx, req.Module, c.answer)
 	}
 	if err == nil && req.Op == artifact.OpList && rd.request.Header[artifact.NotesHeader] != nil {
-		c.answer = m.resolver.WithNotes(ctx, req.Module.Path, c.answer)
+		c.answer, err = m.resolver.WithNotes(ctx, req.Module.Path, c.answer)
 	}
 	return c, err
 }

@@ -3,13 +3,13 @@ package mirror_test
 import (
 	"context"
 	"net/http"
-	"slices"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/modfacts"
 	"modmirror/mirror/auth/private"
 	"modmirror/mirror/fetch"
 	"modmirror/mirror/fetch/fetchtest"
@@ -63,15 +63,15 @@ func (h *nestedHost) install(c *rig.Setup) {
 	c.Upstream, c.Access = h, rig.Doors{}
 }
 
-// sharedResponses commits the responses of a node to all nodes.
-type sharedResponses struct {
+// sharedFacts commits the facts that a node learns to all nodes.
+type sharedFacts struct {
 	fetchtest.Index
 	nodes func() []*rig.Node
 }
 
-func (x sharedResponses) PublishResponses(ctx context.Context, responses []artifact.Response) error {
+func (x sharedFacts) PublishFacts(ctx context.Context, news ...modfacts.News) error {
 	for _, n := range x.nodes() {
-		if err := n.Index.PublishResponses(ctx, responses); err != nil {
+		if err := n.Index.PublishFacts(ctx, news...); err != nil {
 			return err
 		}
 	}
@@ -104,7 +104,7 @@ func TestStoredModuleDoesNotHidePackageOfParent(t *testing.T) {
 			var c *rig.Cluster
 			h := &nestedHost{}
 			c = rig.NewCluster(t, 3, h.install, func(s *rig.Setup) {
-				s.Index = sharedResponses{s.Index, func() []*rig.Node { return c.Nodes }}
+				s.Index = sharedFacts{s.Index, func() []*rig.Node { return c.Nodes }}
 			})
 			c.Up.Add(utilPath + "@v0.1.0\n-- a.go --\n")
 			wantUtil(c.Nodes[2].Rig, "v0.1.0\n", 200) // these responses stay in its memory
@@ -138,32 +138,6 @@ func TestVersionOfFormerPackageIsCheckedWhenStored(t *testing.T) {
 
 		h.set(failWith(artifact.ErrUnavailable))
 		wantUtil(g, "", 404)
-	})
-}
-
-// Edges learn only of changed listings.
-func TestFormerModuleChangesAListingWithoutVersions(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		h := &nestedHost{}
-		c := rig.NewCluster(t, 3, h.install)
-		c.Up.Add(utilPath + "@v0.1.0\n-- a.go --\n")
-		n := c.Nodes[0]
-		n.Want(utilZip, 200, "PK")
-		wantUtil(n.Rig, "v0.1.0\n", 200)
-		h.set(failWith(artifact.NotExist("missing go.mod")))
-		wantUtil(n.Rig, "v0.1.0\n", 200)
-
-		h.set(failWith(artifact.ErrPackageOfParent))
-		before := len(c.Log)
-		wantUtil(n.Rig, "", 404)
-		synctest.Wait()
-
-		if !slices.ContainsFunc(c.Log[before:], func(e rig.Entry) bool { return e.Listing != nil && e.Listing.Latest != nil }) {
-			t.Error("the listing has not changed")
-		}
-		if l, err := n.Index.Listing(t.Context(), utilPath); err != nil || l.Latest != nil {
-			t.Errorf("the listing has the @latest %s, want none: %v", l.Latest, err)
-		}
 	})
 }
 

@@ -9,6 +9,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/modfacts"
 	"modmirror/mirror/fetch/resolve"
 	"modmirror/mirror/guard"
 )
@@ -116,7 +117,7 @@ func (m *Mirror) answerAlias(ctx context.Context, rd *reader, req artifact.Reque
 
 	if req.Op == artifact.OpList {
 		a, _, err = m.resolver.Latest(ctx, req.Module.Path, req.CachedOnly)
-		if resolve.PackageCodes(err) != "" && artifact.IsAbsentElsewhere(err) {
+		if modfacts.PlaceOf(err) == modfacts.PackageElsewhere {
 			return alias, m.mayReadParent(ctx, rd, req, err)
 		}
 		if artifact.IsAbsent(err) {

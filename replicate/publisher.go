@@ -6,8 +6,10 @@ import (
 	"io/fs"
 	"log/slog"
 	"slices"
+	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/modfacts"
 	"modmirror/replicate/catalog"
 )
 
@@ -127,6 +129,33 @@ func (m Publisher) PublishResponses(ctx context.Context, responses []artifact.Re
 		if err := m.proposer.commit(ctx, catalog.ResponsesCommand{Responses: chunk}); err != nil {
 			return err
 		}
+	}
+	return nil
+}
+
+// PublishFacts changes the facts of modules. It commits nothing for news that the catalog knows.
+func (m Publisher) PublishFacts(ctx context.Context, news ...modfacts.News) error {
+	commands, level, err := m.db.FactsCommands(ctx, news, time.Now())
+	if err != nil {
+		return err
+	}
+	if len(commands) == 0 {
+		return nil
+	}
+
+	for _, c := range commands {
+		if err := m.proposer.commit(ctx, c); err != nil {
+			return err
+		}
+	}
+
+	// Each feature level has its own commands, and the level may have risen before they were applied.
+	var hasRisen bool
+	if err := m.db.Read(ctx, func(tx catalog.Tx) error { hasRisen = tx.Level() > level; return nil }); err != nil {
+		return err
+	}
+	if hasRisen {
+		return m.PublishFacts(ctx, news...)
 	}
 	return nil
 }

@@ -79,6 +79,16 @@ func FormatList(versions []string) []byte {
 	return b
 }
 
+// HighestThatFit returns the last of the sorted versions that fit into a list of size bytes.
+func HighestThatFit(versions []string, size int) []string {
+	first := len(versions)
+	for first > 0 && size > len(versions[first-1]) {
+		first--
+		size -= len(versions[first]) + 1
+	}
+	return versions[first:]
+}
+
 // SortVersions sorts like [semver.Sort]. It parses each version only once, which is ten times
 // faster for thousands of versions.
 func SortVersions(versions []string) {

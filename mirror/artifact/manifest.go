@@ -144,6 +144,11 @@ type Listing struct {
 	LatestAt time.Time // when the upstream sent Latest; UTC, whole seconds
 }
 
+// IsNoModule reports whether l says that there is no module at its path.
+func (l Listing) IsNoModule() bool {
+	return !l.Listed.IsZero() && !l.LatestAt.IsZero() && len(l.Versions) == 0 && l.Latest == nil
+}
+
 // Merge returns l with the version list and @latest of newer, where present. A difference in
 // timestamps alone does not count as a change.
 func (l Listing) Merge(newer Listing) (merged Listing, changed bool) {

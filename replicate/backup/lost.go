@@ -17,8 +17,8 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/modfacts"
 	"modmirror/mirror/base/printable"
-	"modmirror/mirror/fetch/resolve"
 	"modmirror/mirror/store/bucket"
 	"modmirror/replicate"
 	"modmirror/replicate/backup/continuous"
@@ -59,11 +59,11 @@ type lossFinder struct {
 	work     string                         // a directory for downloaded catalogs
 	now      time.Time
 
-	lost        map[module.Version]LostVersion
-	withdrawals map[string][]artifact.Response // by module path; they record the deleted tags
-	orphans     []catalog.OrphanedZip
-	tokens      tokenFinder
-	unread      []string
+	lost     map[module.Version]LostVersion
+	untagged map[string][]string // by module path: the deleted tags of a module that has lost such a version
+	orphans  []catalog.OrphanedZip
+	tokens   tokenFinder
+	unread   []string
 }
 
 // findLost adds the lost private versions and tokens to the report, and what remains of the versions
@@ -79,14 +79,14 @@ func (r *restore) findLost(ctx context.Context, src restoreSource, c *checkedCat
 	}
 
 	f := &lossFinder{
-		restored:    c,
-		pinned:      map[module.Version]catalog.Pin{},
-		replaced:    r.old,
-		work:        work,
-		now:         p.now,
-		lost:        map[module.Version]LostVersion{},
-		withdrawals: map[string][]artifact.Response{},
-		tokens:      tokenFinder{restored: state, revoked: map[string]bool{}},
+		restored: c,
+		pinned:   map[module.Version]catalog.Pin{},
+		replaced: r.old,
+		work:     work,
+		now:      p.now,
+		lost:     map[module.Version]LostVersion{},
+		untagged: map[string][]string{},
+		tokens:   tokenFinder{restored: state, revoked: map[string]bool{}},
 	}
 	for _, pin := range old {
 		f.pinned[pin.Module] = pin
@@ -106,8 +106,8 @@ func (r *restore) findLost(ctx context.Context, src restoreSource, c *checkedCat
 	}
 
 	// Without these, an import would bring a mistyped version back into lists and @latest.
-	for _, responses := range f.withdrawals {
-		p.commands = append(p.commands, catalog.ResponsesCommand{Responses: responses})
+	for path, versions := range f.untagged {
+		p.facts = append(p.facts, modfacts.News{Path: path, Untagged: versions})
 	}
 	p.orphans = f.orphans
 	return ctx.Err()
@@ -274,9 +274,10 @@ func (f *lossFinder) add(ctx context.Context, later *replicate.Catalog, p catalo
 	}
 
 	publisher, publisherErr := later.Provenance(ctx, p.Module)
-	withdrawal, withdrawalErr := resolve.DeletedTag(ctx, later, p.Module)
-	if withdrawal != nil && f.withdrawals[p.Module.Path] == nil {
-		f.withdrawals[p.Module.Path] = withdrawal
+	facts, factsErr := later.ModuleFacts(ctx, p.Module.Path, p.Module.Version)
+	tagDeleted := isTagDeleted(facts, p.Module.Version)
+	if tagDeleted && f.untagged[p.Module.Path] == nil {
+		f.untagged[p.Module.Path] = facts.Untagged
 	}
 
 	_, notStoredErr := later.Manifest(ctx, p.Module)
@@ -286,12 +287,12 @@ func (f *lossFinder) add(ctx context.Context, later *replicate.Catalog, p catalo
 		Sum:         p.ZipSum,
 		GoModSum:    p.ModSum,
 		Uploaded:    publisher.By != "",
-		TagDeleted:  withdrawal != nil,
+		TagDeleted:  tagDeleted,
 		Removed:     errors.As(later.Retention().CheckRemoved(ctx, p.Module), new(*artifact.RemovedError)),
 		Changed:     isKnown && have != p,
 		isInOldData: later == f.replaced && notStoredErr == nil,
 	}
-	return errors.Join(publisherErr, withdrawalErr)
+	return errors.Join(publisherErr, factsErr)
 }
 
 // printLost names every lost version. The list is never shortened, because the later catalogs may

@@ -6,9 +6,9 @@ import (
 	"slices"
 	"strings"
 
+	"modmirror/mirror/artifact/modfacts"
 	"modmirror/mirror/base/printable"
 	"modmirror/mirror/base/units"
-	"modmirror/mirror/fetch/resolve"
 )
 
 // listWithoutSource names the lost versions that cannot be fetched again: uploads, and those whose
@@ -24,7 +24,7 @@ func (r *restore) listWithoutSource(ctx context.Context, c *checkedCatalog) erro
 		if err != nil {
 			return err
 		}
-		withdrawal, err := resolve.DeletedTag(ctx, c, mv)
+		facts, err := c.ModuleFacts(ctx, mv.Path, mv.Version)
 		if err != nil {
 			return err
 		}
@@ -32,7 +32,7 @@ func (r *restore) listWithoutSource(ctx context.Context, c *checkedCatalog) erro
 			Module:     mv.Path,
 			Version:    mv.Version,
 			Uploaded:   publisher.By != "",
-			TagDeleted: withdrawal != nil,
+			TagDeleted: isTagDeleted(facts, mv.Version),
 			Removed:    r.report.keepsRemoved(mv.String()),
 		})
 	}
@@ -51,6 +51,12 @@ func (r *restore) listWithoutSource(ctx context.Context, c *checkedCatalog) erro
 	r.report.LostUploads = slices.Compact(slices.Sorted(slices.Values(uploads)))
 	r.report.LostUntagged = slices.Compact(slices.Sorted(slices.Values(untagged)))
 	return nil
+}
+
+// isTagDeleted reports whether a mirror has fetched a version from git, and then found its tag deleted. A
+// follower has no such version, because its source still serves it.
+func isTagDeleted(facts modfacts.Facts, version string) bool {
+	return slices.Contains(facts.FromGit, version) && facts.IsUntagged(version)
 }
 
 // Err returns an error if the restore has lost files that no source has.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"modmirror/mirror/artifact/modfacts"
 	"modmirror/replicate/catalog"
 )
 
@@ -17,6 +18,7 @@ import (
 type plan struct {
 	pins        []catalog.Pin
 	orphans     []catalog.OrphanedZip
+	facts       []modfacts.News   // the deleted tags of later data
 	unconfirmed []int64           // the changes whose blobs have left the bucket's blobs/
 	commands    []catalog.Command // repeat the changes of later data
 	now         time.Time
@@ -47,6 +49,9 @@ func (r *restore) makePlan(ctx context.Context, src restoreSource, work string, 
 // apply writes the plan into the closed catalog at path.
 func (p plan) apply(path string) error {
 	if err := errors.Join(catalog.AddPins(path, p.pins), catalog.AddOrphanedZips(path, p.orphans)); err != nil {
+		return err
+	}
+	if err := catalog.AddModuleFacts(path, p.facts, p.now); err != nil {
 		return err
 	}
 	if len(p.unconfirmed) > 0 {

@@ -37,7 +37,7 @@ type Reader struct {
 	retentionEpoch atomic.Uint64                     // see Retention.Epoch
 	namesEpoch     atomic.Uint64                     // see Own.Epoch
 	moduleEpochs   moduleEpochs                      // see ModuleEpoch
-	responseEpochs moduleEpochs                      // see ResponseEpoch
+	factsEpochs    moduleEpochs                      // see FactsEpoch
 	publicCache    lru.Cache[string, publicVersions] // results of PublicVersions, by module path
 	damage         damageLog
 	verifiedHeads  headCache
@@ -143,7 +143,7 @@ func (c *DB) Update(f func(s Tx) error) error {
 	}
 
 	defer c.moduleEpochs.end()
-	defer c.responseEpochs.end()
+	defer c.factsEpochs.end()
 	err := Safely(repanicOnBugs, func() error {
 		// After a panic, db.Update would read the list of free pages again. If that is damaged too,
 		// it would never release its lock.
@@ -154,7 +154,7 @@ func (c *DB) Update(f func(s Tx) error) error {
 		defer tx.Rollback()
 
 		s := newTx(tx)
-		s.moduleEpochs, s.responseEpochs = &c.moduleEpochs, &c.responseEpochs
+		s.moduleEpochs, s.factsEpochs = &c.moduleEpochs, &c.factsEpochs
 		if err := f(s); err != nil {
 			return err
 		}

@@ -11,6 +11,7 @@ import (
 	"pgregory.net/rapid"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/modfacts"
 	"modmirror/mirror/mirrortest/property"
 	"modmirror/replicate/replicatetest"
 )
@@ -68,6 +69,7 @@ func someCommands(tb testing.TB) []Command {
 		LicenceCommand{module.Version{Path: "example.com/a", Version: "v1.0.0"}, artifact.Licence{Expression: "MIT"}, 3},
 		LicenceCommand{module.Version{Path: "example.com/a", Version: "v1.0.0"}, artifact.Licence{Expression: "unknown", Detector: 1, UnknownIn: "COPYING"}, 3},
 		ResponsesCommand{[]artifact.Response{{ID: artifact.ResponseID{1}, At: when, Body: a.Info, Codes: "none"}}},
+		ModuleFactsCommand{[]modfacts.News{{Path: "a", Fetched: []string{"v1"}}, {Path: "b", Untagged: []string{"v2"}, Listed: []string{"v3"}, Place: new(modfacts.Package)}}},
 		MarkCommand{[]string{"a", "b"}, 7, true},
 		OwnershipCommand{Path: "example.com/a", Versions: []string{"v1.0.0"}, Ownership: artifact.Adopted, Time: when, By: "root@host1"},
 	}

@@ -126,6 +126,7 @@ func (k *checker) bucketChecks(inline func(key, value []byte) error) []bucketChe
 		{bucketRevoked, checkParses(k, parseRevoked)},
 		{bucketResponses, checkParses(k, parseResponse)},
 		{bucketCorrections, checkParses(k, parseCorrection)},
+		{bucketModules, checkParses(k, parseModuleRow)},
 	}
 
 	existing := bucketsAt(k.tx.Level())

@@ -67,6 +67,7 @@ var (
 	kindPublishWithHead = defineKind(54, withHeadLevel, decodePublishWithHead, needsClock)
 	kindMigrate         = defineKind(55, sourceLineLevel, decodeMigrateCommand)
 	kindAdoptWithForms  = defineKind(56, sourceLineLevel, decodeAdoptWithForms)
+	kindModuleFacts     = defineKind(57, moduleLevel, decodeModuleFacts)
 )
 
 // defineKind sets these variables while the package is initialized.

@@ -22,18 +22,21 @@ func Repeat(path string, commands []Command, now, policyTime time.Time) error {
 		if err := errors.Join(err, tx.skipAuditNumbers(now)); err != nil {
 			return err
 		}
-
-		for _, command := range commands {
-			result, err := tx.apply(command)
-			if err != nil {
-				return err
-			}
-			if result.Err != nil && !IsMoot(result.Err) {
-				return result.Err
-			}
-		}
-		return nil
+		return tx.repeat(commands)
 	})
+}
+
+func (tx Tx) repeat(commands []Command) error {
+	for _, command := range commands {
+		result, err := tx.apply(command)
+		if err != nil {
+			return err
+		}
+		if result.Err != nil && !IsMoot(result.Err) {
+			return result.Err
+		}
+	}
+	return nil
 }
 
 // updateRestored changes the restored catalog at path, at the feature level of the new cluster.

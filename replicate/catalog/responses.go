@@ -78,7 +78,7 @@ func (tx Tx) putResponse(r artifact.Response) error {
 	}
 
 	if r.Needed {
-		tx.responseEpochs.begin(string(r.ID[:]))
+		tx.factsEpochs.begin(string(r.ID[:])) // below moduleLevel, it may hold facts
 	}
 
 	rows := tx.bucket(bucketResponses)
@@ -121,17 +121,14 @@ func (tx Tx) othersInGroup(id artifact.ResponseID) (others []artifact.Response, 
 
 // Response returns a stored response, or the zero value if there is none.
 func (c *Reader) Response(ctx context.Context, id artifact.ResponseID) (artifact.Response, error) {
-	return query(ctx, c, func(tx Tx) (artifact.Response, error) {
-		if value := tx.get(bucketResponses, id[:]); value != nil {
-			return parseResponse(id[:], value)
-		}
-		return artifact.Response{}, nil
-	})
+	return query(ctx, c, func(tx Tx) (artifact.Response, error) { return tx.response(id) })
 }
 
-// ResponseEpoch is like [Reader.ModuleEpoch], but increases whenever a needed response is stored.
-func (c *Reader) ResponseEpoch(id artifact.ResponseID) uint64 {
-	return c.responseEpochs.counter(string(id[:])).Load() + 2*c.generation.Load()
+func (tx Tx) response(id artifact.ResponseID) (artifact.Response, error) {
+	if value := tx.get(bucketResponses, id[:]); value != nil {
+		return parseResponse(id[:], value)
+	}
+	return artifact.Response{}, nil
 }
 
 // HasSpareRoom reports whether a response can be stored without evicting another one.

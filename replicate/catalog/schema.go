@@ -81,6 +81,10 @@ var (
 
 	// This bucket is created when the cluster reaches correctionLevel.
 	bucketCorrections = []byte("cor") // the catalog's clock → the cluster time in microseconds, checksum
+
+	// This bucket is created when the cluster reaches moduleLevel. A key with a version says that a tag
+	// has delivered that version.
+	bucketModules = []byte("mod") // path → place, deleted tags, checksum; path@version → checksum
 )
 
 // Keys in bucketConfig. The comments describe the stored values.

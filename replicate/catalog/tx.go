@@ -18,7 +18,7 @@ import (
 // is damaged ([artifact.ErrDamaged]). A missing row is not an error.
 type Tx struct {
 	nodeTable
-	moduleEpochs, responseEpochs *moduleEpochs // nil outside of [DB.Update]
+	moduleEpochs, factsEpochs *moduleEpochs // nil outside of [DB.Update]
 }
 
 // rows gives raw access to the catalog's buckets in a transaction.

@@ -59,7 +59,7 @@ var layers = map[string]string{
 	"mirror/base/retry":   "outlast > .",
 	"mirror/base/report":  "requests > httplog logqueue metric problem progress trace",
 	"mirror/base/disk":    ". > fault",
-	"mirror/artifact":     "bulk checkpoint modquery > . names gomod toolchain",
+	"mirror/artifact":     "bulk checkpoint modquery modfacts > . names gomod toolchain",
 }
 
 // layerOf returns the number of an entry's layer in a folder, or -1 if it has none.

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/modfacts"
 )
 
 // MemIndex is an Index in memory: a catalog of one node. A mirror still uses its catalog after it
@@ -23,6 +24,8 @@ import (
 type MemIndex struct {
 	Epoch atomic.Uint64 // of all modules
 	Reads atomic.Int64  // versions that were read, as manifests or in listings
+
+	factsEpoch atomic.Uint64 // of all modules
 
 	mu      sync.Mutex // guards the fields below
 	state   IndexState
@@ -37,6 +40,7 @@ type IndexState struct {
 	Inlined    map[artifact.Digest][]byte
 	Listings   map[string]artifact.Listing
 	Responses  map[artifact.ResponseID]artifact.Response
+	Facts      map[string]modfacts.Facts
 	Batches    int                          // number of commits of responses
 	Publishes  int                          // number of published listings
 	Publishing func(artifact.Listing) error // may refuse a listing
@@ -52,6 +56,7 @@ func NewMemIndex() *MemIndex {
 		Inlined:   map[artifact.Digest][]byte{},
 		Listings:  map[string]artifact.Listing{},
 		Responses: map[artifact.ResponseID]artifact.Response{},
+		Facts:     map[string]modfacts.Facts{},
 	}}
 }
 
@@ -62,7 +67,7 @@ func (x *MemIndex) State() IndexState {
 
 	s := x.state
 	s.Manifests, s.Inlined, s.Listings = maps.Clone(s.Manifests), maps.Clone(s.Inlined), maps.Clone(s.Listings)
-	s.Responses = maps.Clone(s.Responses)
+	s.Responses, s.Facts = maps.Clone(s.Responses), maps.Clone(s.Facts)
 	return s
 }
 
@@ -308,6 +313,39 @@ func (x *MemIndex) PublishResponses(_ context.Context, responses []artifact.Resp
 		x.state.Responses[r.ID] = r
 	}
 	x.state.Batches++
+	return nil
+}
+
+func (x *MemIndex) ModuleFacts(_ context.Context, path string, _ ...string) (modfacts.Facts, error) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	facts := x.state.Facts[path]
+	if len(facts.Untagged) == 0 {
+		return facts, nil
+	}
+	return facts.After(modfacts.News{Listed: x.state.Listings[path].Versions}), nil
+}
+
+func (x *MemIndex) FactsEpoch(string) uint64 { return x.factsEpoch.Load() }
+
+func (x *MemIndex) PublishFacts(_ context.Context, news ...modfacts.News) error {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	for _, n := range news {
+		old := x.state.Facts[n.Path]
+		change := old.ChangeBy(n)
+		if change.IsEmpty() {
+			continue
+		}
+		if x.state.publishErr != nil {
+			return x.state.publishErr
+		}
+
+		x.state.Facts[n.Path] = old.After(change)
+		if change.ChangesLists() {
+			x.factsEpoch.Add(1)
+		}
+	}
 	return nil
 }
 

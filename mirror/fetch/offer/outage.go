@@ -193,7 +193,8 @@ func (f *Filter) usableVersions(ctx context.Context, req artifact.Request, a *re
 // go.mod is stored. If either result is empty, the answer must be sent unchanged.
 func (f *Filter) offeredAndStored(ctx context.Context, req artifact.Request, a *resolve.Answer,
 	inDoubt bool) (offered, stored []string) {
-	offered, stored = versionsIn(req.Op, a), f.config.Resolver.WithGoMod(ctx, req.Module.Path)
+	offered = versionsIn(req.Op, a)
+	stored, _ = f.config.Resolver.Tagged(ctx, req.Module.Path, f.config.Resolver.WithGoMod(ctx, req.Module.Path))
 	if len(stored) == 0 && len(offered) > 0 {
 		stored = f.prunedBelow(ctx, req.Module.Path, offered[0])
 	}

@@ -24,7 +24,10 @@ func (f *Filter) LatestStored(ctx context.Context, path string, stored, candidat
 	}
 
 	// An edge learns of a deleted tag first as a version that its centre does not list.
-	tagged := f.config.Resolver.Tagged(ctx, path, filterVersions(stored, func(v string) bool { return !r.IsRetracted(v) }))
+	tagged, err := f.config.Resolver.Tagged(ctx, path, filterVersions(stored, func(v string) bool { return !r.IsRetracted(v) }))
+	if err != nil {
+		return modquery.Latest{}, err
+	}
 	offered, err := r.offeredOf(ctx, tagged)
 	if err == nil && !f.config.Resolver.Source(path).IsPublic {
 		offered, err = f.offeredAsAlias(ctx, path, offered)

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/modfacts"
 	"modmirror/mirror/artifact/modquery"
 	"modmirror/mirror/store/gate"
 )
@@ -51,6 +52,14 @@ type Index interface {
 	HasSpareRoom(ctx context.Context, id artifact.ResponseID) (bool, error)
 	// PublishResponses stores responses, if any. It may evict others.
 	PublishResponses(ctx context.Context, responses []artifact.Response) error
+
+	// ModuleFacts returns the facts of a module. FromGit has only versions from the sorted argument
+	// about, and Untagged has none from the module's listing.
+	ModuleFacts(ctx context.Context, path string, about ...string) (modfacts.Facts, error)
+	// FactsEpoch is like ModuleEpoch, for the deleted tags and the place of a module.
+	FactsEpoch(path string) uint64
+	// PublishFacts changes the facts of modules. It commits nothing for news that the catalog knows.
+	PublishFacts(ctx context.Context, news ...modfacts.News) error
 }
 
 // Catalog provides helper methods for reading an [Index].
@@ -66,6 +75,15 @@ func (c Catalog) Manifest(ctx context.Context, mv module.Version) (artifact.Mani
 		return artifact.Manifest{}, fmt.Errorf("%s: catalog: %w", mv, err)
 	}
 	return man, nil
+}
+
+// Listing is like [Index.Listing], but returns the zero value if there is none.
+func (c Catalog) Listing(ctx context.Context, path string) (artifact.Listing, error) {
+	l, err := c.Index.Listing(ctx, path)
+	if artifact.IsAbsent(err) {
+		return artifact.Listing{}, nil
+	}
+	return l, err
 }
 
 // Held is like [Index.Held], but an unknown module is not an error. The caller owns the slice.
@@ -247,8 +265,10 @@ func (c Catalog) heldManifest(ctx context.Context, mv module.Version) (artifact.
 }
 
 // storedInfo returns the published info of a version, or the zero value.
-func (c Catalog) storedInfo(ctx context.Context, path, version string) artifact.RevInfo {
-	body, _ := c.Info(ctx, module.Version{Path: path, Version: version})
-	info, _ := artifact.ParseInfo(body)
-	return info
+func (c Catalog) storedInfo(ctx context.Context, path, version string) (artifact.RevInfo, error) {
+	body, err := c.Info(ctx, module.Version{Path: path, Version: version})
+	if body == nil {
+		return artifact.RevInfo{}, err
+	}
+	return artifact.ParseInfo(body)
 }

@@ -1,6 +1,7 @@
 package resolve
 
 import (
+	"cmp"
 	"context"
 	"io/fs"
 	"path"
@@ -9,6 +10,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/modfacts"
 )
 
 // This file copies lists, @latest and "not found" answers between mirrors. An edge stores the
@@ -57,18 +59,28 @@ func (r *Resolver) AdoptAbsence(ctx context.Context, mv module.Version) error {
 // AdoptListing stores the centre's most recent version list and @latest response for a module.
 // Either may be nil.
 func (r *Resolver) AdoptListing(ctx context.Context, path string, list, latest []byte) error {
-	return r.storeListing(ctx, path, list, latest, r.expiredTime())
+	return r.storeListing(ctx, path, parseList(path, list), latest, r.expiredTime())
 }
 
-func (r *Resolver) storeListing(ctx context.Context, path string, list, latest []byte, at time.Time) error {
+// parseList parses a list from another mirror's message. Without a list, it returns nil.
+func parseList(path string, body []byte) *artifact.Reply {
+	if body == nil {
+		return nil
+	}
+
+	notes, _ := artifact.ParseListNotes(body, path)
+	return &artifact.Reply{Versions: artifact.ParseList(body, path), Notes: notes}
+}
+
+func (r *Resolver) storeListing(ctx context.Context, path string, list *artifact.Reply, latest []byte,
+	at time.Time) error {
 	if list == nil && latest == nil || at.IsZero() {
 		return nil
 	}
 
 	l := artifact.Listing{Path: path}
 	if list != nil {
-		l.Versions = trimToFit(artifact.ParseList(list, path))
-		l.Listed = at
+		l.Versions, l.Listed = trimToFit(list.Versions), at
 	}
 	if latest != nil {
 		e, err := parseEntry(artifact.OpLatest, path, latest)
@@ -76,8 +88,12 @@ func (r *Resolver) storeListing(ctx context.Context, path string, list, latest [
 			return err
 		}
 		l.Latest, l.LatestAt = e.answer.Body, at
-		if source := r.Source(path); source.IsRelay || !source.CanBeAsked { // other mirrors get @latest from git
-			r.MarkPackage(ctx, path, "")
+	}
+
+	// Other mirrors learn the place from git.
+	if source := r.Source(path); latest != nil && (source.IsRelay || !source.CanBeAsked) {
+		if err := r.Facts.NotePlace(ctx, path, modfacts.Module); err != nil {
+			return err
 		}
 	}
 	return r.Index.PublishListing(ctx, l)
@@ -92,12 +108,34 @@ func (r *Resolver) expiredTime() time.Time {
 // ImportListing stores the list and @latest that another mirror had at the given time. Either may
 // be nil. It does not overwrite newer answers, and ignores modules that have no stored version.
 func (r *Resolver) ImportListing(ctx context.Context, path string, list, latest []byte, at time.Time) error {
+	return r.importListing(ctx, path, parseList(path, list), latest, at)
+}
+
+// ImportDeletedTags records at an offline mirror that tags are gone, until their module's next list
+// has them.
+func (r *Resolver) ImportDeletedTags(ctx context.Context, path string, versions []string) error {
+	if source := r.Source(path); len(versions) == 0 || source.CanBeAsked || !source.HasFacts {
+		return nil
+	}
+
+	// A version in the last list never counts as untagged.
+	l, err := r.Listing(ctx, path)
+	if err != nil {
+		return err
+	}
+	deleted := modfacts.Facts{Untagged: artifact.ParseList(artifact.FormatList(versions), path)}
+	list := artifact.Reply{Versions: deleted.Tagged(l.Versions), Notes: deleted.Notes()}
+	return r.importListing(ctx, path, &list, nil, cmp.Or(l.Listed, time.Unix(1, 0)))
+}
+
+func (r *Resolver) importListing(ctx context.Context, path string, list *artifact.Reply, latest []byte,
+	at time.Time) error {
 	if first, err := r.Index.FirstVersion(ctx, path); first == "" && (err == nil || artifact.IsAbsent(err)) {
 		return nil
 	}
 
-	known, err := r.Index.Listing(ctx, path)
-	if err != nil && !artifact.IsAbsent(err) {
+	known, err := r.Listing(ctx, path)
+	if err != nil {
 		return err
 	}
 
@@ -113,8 +151,7 @@ func (r *Resolver) ImportListing(ctx context.Context, path string, list, latest 
 
 	defer r.UpdateLists(ctx, path)
 	if list != nil && !r.Source(path).CanBeAsked { // other mirrors have a source of their own
-		notes, _ := artifact.ParseListNotes(list, path)
-		if err := r.adoptNotes(ctx, path, notes, artifact.ParseList(list, path)); err != nil {
+		if err := r.learnFromNotes(ctx, path, *list); err != nil {
 			return err
 		}
 	}

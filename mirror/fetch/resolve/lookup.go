@@ -42,7 +42,7 @@ func (p *pathCache) lookUp(ctx context.Context, path string) (*entry, error) {
 	switch {
 	case err != nil && !artifact.IsAbsent(err):
 		return nil, err
-	case isList && isNoModule(l):
+	case isList && l.IsNoModule():
 		return missingAt(l.Listed), nil
 	case isList && !l.Listed.IsZero():
 		return &entry{versions: l.Versions, validAt: p.onOwnClock(l.Listed)}, nil
@@ -57,12 +57,14 @@ func (p *pathCache) lookUp(ctx context.Context, path string) (*entry, error) {
 	if e, err := p.fromHeld(ctx, path); !artifact.IsAbsent(err) {
 		return e, err
 	}
-	if isNoModule(l) {
+	if l.IsNoModule() {
 		return missingAt(l.LatestAt), nil
 	}
 
 	published, err := p.Index.Versions(ctx, path)
-	published = p.withdrawals.omit(ctx, path, slices.Clone(published))
+	if err == nil {
+		published, err = p.Tagged(ctx, path, published)
+	}
 	switch {
 	case err != nil:
 		return nil, err
@@ -85,7 +87,7 @@ func (p *pathCache) fromHeld(ctx context.Context, path string) (*entry, error) {
 	case err != nil:
 		return nil, err
 	case len(held) == 0:
-		return p.fromWithdrawn(ctx, path)
+		return p.fromUntagged(ctx, path)
 	case p.op == artifact.OpList:
 		return &entry{}, nil // merge adds the versions
 	}
@@ -153,7 +155,7 @@ func (r *Resolver) lastInfo(ctx context.Context, mv module.Version) lastResponse
 	}
 
 	list, _ := r.responses.last(ctx, artifact.OpList, module.Version{Path: mv.Path})
-	lacksList := isNoModule(l) || l.Listed.IsZero() && list.IsNotFound()
+	lacksList := l.IsNoModule() || l.Listed.IsZero() && list.IsNotFound()
 	if !ok {
 		last = artifact.Response{At: cmp.Or(l.Listed, list.At), Codes: list.Codes}
 	}

@@ -30,11 +30,6 @@ const (
 	maxWorkers     = 8
 )
 
-// isNoModule reports whether l is the empty listing that marks a path as not being a module.
-func isNoModule(l artifact.Listing) bool {
-	return !l.Listed.IsZero() && !l.LatestAt.IsZero() && len(l.Versions) == 0 && l.Latest == nil
-}
-
 // isListedAsNoModule reports whether the catalog records that path is not a module. It avoids
 // decoding long listings.
 func (c Catalog) isListedAsNoModule(ctx context.Context, path string) bool {
@@ -43,7 +38,7 @@ func (c Catalog) isListedAsNoModule(ctx context.Context, path string) bool {
 	}
 
 	l, err := c.Index.Listing(ctx, path)
-	return err == nil && isNoModule(l)
+	return err == nil && l.IsNoModule()
 }
 
 // covers reports whether a listing stands for the 404 of mv, whose version may be empty.

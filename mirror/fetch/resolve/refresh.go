@@ -153,17 +153,19 @@ func (p *pathCache) askOrFallBack(ctx context.Context, q artifact.Question) (*en
 	}
 
 	if p.op == artifact.OpLatest { // the owner's commit may be late, or lack a quorum
-		err = p.updatePackageMark(ctx, path, err)
+		err = p.learnPlace(ctx, path, err)
 	}
 	if err == nil && p.op == artifact.OpList {
-		p.withdrawals.awaitCommit(ctx, path, e)
+		if err := p.awaitFacts(ctx, path, e.versions); err != nil { // the next refresh sees them
+			p.config.Log.Debug("a list may lack the latest commits", "module", path, "err", err)
+		}
 	}
 	if err == nil {
 		return e, nil
 	}
 	p.responses.noteNotFound(asked, err)
 
-	if PackageCodes(err) != "" && p.Source(path).HasFacts {
+	if isPackage(err) && p.Source(path).HasFacts {
 		p.unpublish(ctx, path)
 		return &entry{notFoundErr: err, heldCount: upstreamOnly}, nil
 	}
@@ -204,7 +206,7 @@ func (p *pathCache) withFailure(e entry, err error) *entry {
 func (p *pathCache) unpublish(ctx context.Context, path string) {
 	known, err := p.Index.Listing(ctx, path)
 	latestIsRemoved := p.op == artifact.OpLatest && !known.LatestAt.IsZero() && known.Latest == nil
-	if err != nil || isNoModule(known) || latestIsRemoved {
+	if err != nil || known.IsNoModule() || latestIsRemoved {
 		return
 	}
 	// If this fails, it is retried the next time the upstream responds with "not found".

@@ -36,7 +36,7 @@ type responses struct {
 
 // question identifies a request to a source.
 type question struct {
-	op      artifact.Op // OpList, OpLatest, OpQuery for any info, or OpArtifact for a zip
+	op      artifact.Op // OpList, OpLatest, or OpQuery for any info
 	module  module.Version
 	private bool // a path that becomes private or public has another source
 }
@@ -46,7 +46,7 @@ func (r *Resolver) questionOf(op artifact.Op, mv module.Version) question {
 }
 
 func (q question) id() artifact.ResponseID {
-	req := artifact.Request{Op: q.op, Module: q.module, Kind: artifact.Zip}
+	req := artifact.Request{Op: q.op, Module: q.module}
 	return sha256.Sum256(fmt.Appendf(nil, "%t %s", q.private, req.Path()))
 }
 

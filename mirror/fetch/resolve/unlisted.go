@@ -105,7 +105,7 @@ func (x visibleIndex) hidesListing(ctx context.Context, path string, l artifact.
 		return err == nil && first != "" && x.hides(ctx, module.Version{Path: path, Version: first})
 	}
 
-	if !x.private.IsConfigured(path) || isNoModule(l) {
+	if !x.private.IsConfigured(path) || l.IsNoModule() {
 		return false
 	}
 	first, err := x.FirstVersion(ctx, path)

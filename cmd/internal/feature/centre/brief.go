@@ -10,8 +10,8 @@ import (
 
 	"modmirror/mirror"
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/modfacts"
 	"modmirror/mirror/artifact/modquery"
-	"modmirror/mirror/fetch/resolve"
 	"modmirror/mirror/guard"
 	"modmirror/mirror/remote/edge"
 )
@@ -51,7 +51,7 @@ func (s *Server) briefListing(r *http.Request, path string, b *edge.Briefing) er
 	var listErr, latestErr error
 	b.List, listErr = s.config.Mirror.CachedAnswer(r, artifact.OpList, path)
 	b.Latest, latestErr = s.config.Mirror.CachedAnswer(r, artifact.OpLatest, path)
-	b.PackageCodes = resolve.PackageCodes(latestErr)
+	b.PackageCodes = modfacts.PlaceOf(latestErr).Codes()
 
 	listed := artifact.ParseList(b.List, path)
 	if latest, err := artifact.ParseInfo(b.Latest); err == nil && len(listed) == 0 && len(b.Retracted) > 0 {

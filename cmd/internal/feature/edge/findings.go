@@ -8,6 +8,7 @@ import (
 
 	"modmirror/mirror"
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/modfacts"
 	"modmirror/mirror/guard"
 	"modmirror/mirror/remote/edge"
 	"modmirror/mirror/remote/records"
@@ -76,11 +77,12 @@ func (s *localMirror) MayHaveFindings(ctx context.Context, path string) bool {
 // module, and fetches the go.mod of b.Newest. The edge needs them to serve requests while the
 // centre is unreachable.
 func (s *localMirror) TakeBriefing(ctx context.Context, path string, b edge.Briefing) error {
-	if b.PackageCodes != "" {
-		s.modules.Resolver.MarkPackage(ctx, path, b.PackageCodes)
+	var errs []error
+	if place := modfacts.ParsePlace(b.PackageCodes); place != modfacts.Module {
+		errs = append(errs, s.modules.Resolver.Facts.NotePlace(ctx, path, place))
 	}
 
-	errs := []error{s.modules.Resolver.AdoptListing(ctx, path, b.List, b.Latest)}
+	errs = append(errs, s.modules.Resolver.AdoptListing(ctx, path, b.List, b.Latest))
 	for _, mv := range b.Absent {
 		errs = append(errs, s.modules.Resolver.AdoptAbsence(ctx, mv))
 	}

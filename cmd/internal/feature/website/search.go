@@ -14,7 +14,6 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/artifact/modquery"
-	"modmirror/mirror/fetch/resolve"
 	"modmirror/mirror/guard"
 	"modmirror/mirror/guard/advisory"
 	"modmirror/mirror/web/browse/index"
@@ -106,7 +105,7 @@ func (c indexCatalog) RulesEpoch(ctx context.Context) uint64 {
 }
 
 func (c indexCatalog) TagsEpoch(path string) uint64 {
-	return c.ResponseEpoch(resolve.WithdrawalsID(path))
+	return c.FactsEpoch(path)
 }
 
 // Served returns the manifest of a version, or the zero manifest if the mirror refuses to serve it.
