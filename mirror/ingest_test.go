@@ -404,8 +404,8 @@ func TestPublishFails(t *testing.T) {
 	})
 }
 
-// Lost or damaged bytes are fetched again if the upstream has exactly the same bytes. Otherwise the
-// answer is an outage, not a refusal or a 404.
+// Lost or damaged bytes are fetched again. If the upstream no longer has the files, the answer is an
+// outage, not a refusal or a 404.
 func TestRepair(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for name, harm := range map[string]func(*rig.Rig, artifact.Ref) error{
@@ -438,8 +438,10 @@ func TestRepair(t *testing.T) {
 			g.Up.Down(true)
 			g.Want(rig.HelloPath+"v1.0.0.zip", 503, "")
 			g.Up.Down(false)
-			g.Up.Tamper(rig.HelloV, artifact.Zip, mirrortest.Repack) // another SHA-256, the same h1
-			g.Want(rig.HelloPath+"v1.0.0.zip", 503, "")              // 503, because another source may have the right bytes
+			g.Up.Tamper(rig.HelloV, artifact.Zip, func([]byte) []byte {
+				return mirrortest.Zip(rig.HelloV, map[string]string{"other.go": "package other\n"})
+			})
+			g.Want(rig.HelloPath+"v1.0.0.zip", 503, "") // 503, because another source may have the right files
 			g.Up.Heal()
 			g.Up.Status(rig.HelloPath, 404, "gone")
 			g.Want(rig.HelloPath+"v1.0.0.zip", 503, "") // a published version exists, even if the upstream now denies it

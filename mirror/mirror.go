@@ -32,7 +32,8 @@
 //   - An artifact is served only after this node's gate has verified it against a proven record.
 //   - A published artifact is served permanently, with the same bytes, a strong ETag and ranges,
 //     even while the upstream and the checksum database are down. The exceptions are removed and
-//     refused versions (package guard) and evicted zips ([upkeep.Evictor]).
+//     refused versions (package guard), and zips that are evicted ([upkeep.Evictor]) or lost. Of
+//     those, only the h1 is fixed.
 //   - 404 means "known not to exist", because the go command then asks its next proxy. A failed
 //     check of a go.mod or zip is 403. A malformed info or list, which has no checksum, is 502. An
 //     outage is 503, and a timeout 504. See [StatusOf].

@@ -2,6 +2,7 @@ package replicate
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -43,10 +44,32 @@ func (r Retention) Drop(ctx context.Context, z artifact.StoredZip) error {
 	return r.proposer.commit(ctx, catalog.DropCommand{Module: z.Module, Used: z.Used.UnixMicro()})
 }
 
-// DropLost takes a private zip of which no copy is left out of the catalog, so that an upload of the
-// same files can replace it.
+// DropLost takes a zip of which no copy is left out of the catalog, so that one with the same files
+// can replace it. It does nothing if the version has another zip by now, or none.
 func (r Retention) DropLost(ctx context.Context, m module.Version, zip artifact.Ref) error {
-	return r.proposer.commit(ctx, catalog.LostZipCommand{Module: m, Zip: zip.Digest})
+	err := r.dropIfListed(ctx, m, zip)
+	if errors.Is(err, artifact.ErrStale) { // the version has changed meanwhile, or a client has requested it
+		err = r.dropIfListed(ctx, m, zip)
+	}
+	return err
+}
+
+func (r Retention) dropIfListed(ctx context.Context, m module.Version, zip artifact.Ref) error {
+	// A DropCommand names no digest, but fails after any later change of the version. So the time must
+	// be read before the manifest.
+	used, _, err := r.Used(ctx, m)
+	if err != nil {
+		return err
+	}
+
+	man, err := r.proposer.catalog.Manifest(ctx, m)
+	switch {
+	case err != nil || man.Zip != zip:
+		return err
+	case man.Record.IsOwn():
+		return r.proposer.commit(ctx, catalog.LostZipCommand{Module: m, Zip: zip.Digest})
+	}
+	return r.Drop(ctx, artifact.StoredZip{Module: m, Used: used})
 }
 
 // Requested records that clients have just requested the zips of the given versions.

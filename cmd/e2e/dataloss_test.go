@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"modmirror/cmd/e2e/harness"
+	"modmirror/mirror/mirrortest"
 	"modmirror/mirror/mirrortest/poll"
 )
 
@@ -63,6 +64,31 @@ func TestLostZipIsImported(t *testing.T) {
 	s.WantStatus(p, path, http.StatusServiceUnavailable)
 	s.MustRun("import", saved, "--data-dir", s.Data)
 	s.WantResponse(p, path, http.StatusOK, zip)
+}
+
+// The imported store has the files of the lost zip, but has packed them differently.
+func TestLostZipIsImportedFromAnotherPacking(t *testing.T) {
+	t.Parallel()
+	s := harness.NewSite(t)
+	m := s.Add("example.com/m@v1.0.0\n-- go.mod --\nmodule example.com/m\n")
+	p := s.Start()
+	repacked := string(mirrortest.Repack([]byte(s.WantStatus(p, zipAt(m), http.StatusOK))))
+	s.MustStop(p)
+	if err := os.RemoveAll(filepath.Join(s.Data, "blobs")); err != nil {
+		t.Fatal(err)
+	}
+
+	store := filepath.Join(s.Dir, "store")
+	file := filepath.Join(store, zipAt(m))
+	err := errors.Join(os.MkdirAll(filepath.Dir(file), 0o700), os.WriteFile(file, []byte(repacked), 0o600))
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	p = s.Start("--offline")
+	s.WantStatus(p, zipAt(m), http.StatusServiceUnavailable)
+	s.MustRun("import", store, "--data-dir", s.Data)
+	s.WantResponse(p, zipAt(m), http.StatusOK, repacked)
 }
 
 // The bucket loses own/. The drill fails, and the advice in the status keeps GOSUMDB.

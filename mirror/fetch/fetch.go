@@ -97,8 +97,7 @@ type Config struct {
 	// Brake stops prefetch while the upstream limits the rate of requests. It may be nil.
 	Brake *retry.Brake
 
-	// DropLost takes a lost zip out of the catalog, unless the version has another one by now. It may
-	// be nil if Upload is never called.
+	// DropLost takes a lost zip out of the catalog, unless the version has another one by now.
 	DropLost func(ctx context.Context, mv module.Version, zip artifact.Ref) error
 
 	// Frozen returns an error while a fork has frozen a checksum database.

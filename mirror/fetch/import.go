@@ -3,6 +3,7 @@ package fetch
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"runtime"
 	"strings"
@@ -100,11 +101,15 @@ func (im *Importer) restore(ctx context.Context, current artifact.Manifest, o ga
 			return err
 		}
 	}
-	if o.Zip != nil && im.Lacks(ctx, current, artifact.Zip) {
-		return im.fetcher.gate.Admit(ctx, current, artifact.Zip, current.Zip,
-			gate.Delivery{Body: o.Zip, Source: "import"})
+	if o.Zip == nil || !im.Lacks(ctx, current, artifact.Zip) {
+		return nil
 	}
-	return nil
+
+	err := im.fetcher.gate.RestoreZip(ctx, current, o)
+	if repacked, ok := errors.AsType[*gate.RepackedError](err); ok {
+		_, err = im.fetcher.replaceLostZip(ctx, current, repacked)
+	}
+	return err
 }
 
 // checkName returns an error if the mirror does not accept this module path and version.

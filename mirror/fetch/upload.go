@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 
 	"golang.org/x/mod/module"
 
@@ -14,7 +13,6 @@ import (
 	"modmirror/mirror/base/report/trace"
 	"modmirror/mirror/base/retry"
 	"modmirror/mirror/base/stall"
-	"modmirror/mirror/fetch/transfer"
 	"modmirror/mirror/store/gate"
 )
 
@@ -76,7 +74,7 @@ func (f *Fetcher) Upload(callerCtx context.Context, u gate.Upload, allowed func(
 		})
 		u.IsLost = func(ctx context.Context, man artifact.Manifest) (isLost bool, err error) {
 			err = loop.Do(ctx, func(ctx context.Context) (err error) {
-				isLost, err = f.isZipLost(ctx, man)
+				isLost, err = f.isUploadLost(ctx, man)
 				return err
 			})
 			return isLost, err
@@ -121,24 +119,19 @@ func (f *Fetcher) commitUpload(ctx context.Context, mv module.Version, s *gate.S
 	return man, nil
 }
 
-// isZipLost reports whether neither a node nor the bucket has a published zip. It fails if one of
-// them cannot be read, because the published bytes must not change while a copy may exist.
-func (f *Fetcher) isZipLost(ctx context.Context, man artifact.Manifest) (bool, error) {
+// isUploadLost is like isLostElsewhere, but checks this node too.
+func (f *Fetcher) isUploadLost(ctx context.Context, man artifact.Manifest) (bool, error) {
 	a, err := f.openPublished(ctx, man, artifact.Zip)
 	a.Close()
 	if !errors.Is(err, artifact.ErrDamaged) {
 		return false, err
 	}
 
-	_, err = f.config.Puller.Pull(ctx, man, artifact.Zip)
-	mayExist := errors.As(err, new(*retry.Fault)) || errors.Is(err, transfer.ErrBucketUnreadable)
-	switch {
-	case err == nil:
-		return false, nil
-	case errors.Is(err, fs.ErrNotExist) && !mayExist:
-		return true, nil
+	isLost, err := f.isLostElsewhere(ctx, man)
+	if err != nil {
+		return false, explainNoReplacement(err)
 	}
-	return false, explainNoReplacement(artifact.NotAbsent(err))
+	return isLost, nil
 }
 
 func explainNoReplacement(err error) error {

@@ -2,7 +2,7 @@ package sites
 
 import "testing"
 
-// An edge of a released version has stopped in the middle of ForgetZip.
+// An edge of a released version has stopped between the removal and the undo that replaced a zip.
 func TestStoredZipReplacementRefusesNoClient(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		n := newNode(t)

@@ -25,7 +25,7 @@ func onEachRole(t *testing.T, test func(p *simPassing, l *simLife)) {
 		t.Run(role, func(t *testing.T) {
 			simulate(t, seedWithOwnSumDB, func(s *sim) {
 				s.loss = config.LossPassThrough
-				s.source.steady = true // other bytes for a published zip would really fail their check
+				s.source.steady = true // other bytes for a published zip would be served uncommitted
 				p := newSimPassing(s, 3)
 				defer p.end()
 

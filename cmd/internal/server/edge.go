@@ -87,7 +87,7 @@ func openEdgeParts(n *Node, e *edge.Edge) (p roleParts, _ error) {
 // useEdgeCache keeps the disk within --cache-size.
 func useEdgeCache(n *Node, e *edge.Edge, p *roleParts) {
 	p.limitDownloads, p.pinZip = e.Cache.Upstream, e.Cache.Pin
-	p.forgetZip, p.noOtherCopies = n.rules.centreRules.ForgetZip, true
+	p.noOtherCopies = true
 	p.checkSpace = func(need int64) error { return cmp.Or(e.Cache.Err(), n.disk.Err(need)) }
 	p.requested = e.Cache.Requested
 	p.trashKeep = 0

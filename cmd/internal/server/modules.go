@@ -169,7 +169,6 @@ func gateConfig(n *Node) gate.Config {
 		Prover:      n.replica.Catalog,
 		Sums:        n.role.privateSums,
 		NoZipProbe:  n.role.noZipProbe,
-		ForgetZip:   n.role.forgetZip,
 		CheckSpace:  n.role.checkSpace,
 		Space:       n.disk,
 	}

@@ -73,7 +73,6 @@ type roleParts struct {
 	// gate.Config and fetch.Config.
 	limitDownloads func(gate.Upstream) gate.Upstream // may be nil
 	pinZip         func(module.Version) (unpin func())
-	forgetZip      func(context.Context, module.Version) error
 	noOtherCopies  bool
 	// origin names the place that has the zips which this disk need not hold, and placement says
 	// which those are. Both are zero if the disk holds all.

@@ -33,7 +33,7 @@ func inZones(t *testing.T, each int, edit func(n *simNode), test func(z *zones))
 			t.Fatal(err)
 		}
 		s.voters, s.loss, s.short, s.nodes = 3, config.LossFail, false, nil
-		s.source.steady = true // other bytes cannot replace a published zip, so a repair would pass by chance
+		s.source.steady = true // with other bytes, the result of a repair would depend on chance
 		for i := range 3 * each {
 			zone := i % 3
 			n := &simNode{sim: s, name: fmt.Sprintf("%c%d", 'a'+zone, i/3+1), number: i, zone: string(rune('a' + zone)), role: config.RoleVoter,

@@ -138,6 +138,8 @@ func Build(c Config) (*Parts, error) {
 		Fetcher: fetch.Config{
 			AcquireLimit: c.AcquireLimit, PassThrough: c.PassThrough, AsyncCommit: c.AsyncCommit,
 			Starved: c.Starved, Frozen: c.Frozen, Brake: c.Brake,
+			// The fake catalogs cannot drop a zip, so a repacked one stays uncommitted.
+			DropLost: func(context.Context, module.Version, artifact.Ref) error { return artifact.ErrNoQuorum },
 		},
 		Prefetcher: prefetch.Config{Off: c.NoLookAhead},
 	})

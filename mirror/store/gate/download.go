@@ -86,7 +86,7 @@ func (d *upstreamDownload) accept(ctx context.Context, body io.Reader, size int6
 	} else {
 		d.keepAfter(err)
 	}
-	if in.isResumed && artifact.IsBadData(err) && !errors.Is(err, errOtherBytes) {
+	if in.isResumed && artifact.IsBadData(err) {
 		return ErrStartOver
 	}
 	return err

@@ -124,9 +124,6 @@ type Config struct {
 	// NoZipProbe is true if the upstream answers the lookups of records too. Probing it for a zip
 	// during a slow lookup would only make it send the zip twice; see [SlowRecord].
 	NoZipProbe bool
-	// ForgetZip removes the zip from a version's manifest, so that Ingest can publish a zip that the
-	// upstream has packed differently since. If it is nil, such a zip fails verification.
-	ForgetZip func(context.Context, module.Version) error
 
 	// CheckRemoved returns an [*artifact.RemovedError] for a removed version. It may be nil.
 	CheckRemoved func(context.Context, module.Version) error

@@ -98,6 +98,22 @@ func (g *Gate) Stage(ctx context.Context, current artifact.Manifest, offer Offer
 	return s, nil
 }
 
+// RestoreZip stores the offered zip of a version whose published zip is missing from this node. It
+// needs no quorum. If the zip has the recorded h1 but other bytes, the error is a [RepackedError].
+func (g *Gate) RestoreZip(ctx context.Context, current artifact.Manifest, offer Offer) error {
+	in := &intake{gate: g, kind: artifact.Zip, man: withoutArtifacts(current), want: current.Zip, quiet: true}
+	defer in.unreserve()
+
+	if err := in.accept(ctx, offer.Zip, offer.ZipSize, importSource); err != nil {
+		return importError(artifact.Zip, err)
+	}
+	if in.ref != current.Zip {
+		return &RepackedError{Verified: in.verified()}
+	}
+	in.reportStored()
+	return nil
+}
+
 // importError rewords the error for an imported file, so that it does not blame an upstream.
 func importError(k artifact.Kind, err error) error {
 	if m, ok := errors.AsType[*mismatchError](err); ok {

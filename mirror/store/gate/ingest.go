@@ -18,9 +18,13 @@ import (
 // with step 3, and an info or go.mod is downloaded during step 1. A zip waits for its record. The
 // package comment explains what a crash leaves behind at each step.
 
-// errOtherBytes means that a zip has the right go.sum hash, but is not byte for byte the zip that
-// was published. See [Config.ForgetZip].
-var errOtherBytes = fmt.Errorf("the zip is packed differently now: %w", artifact.ErrVerification)
+// RepackedError means that a source has delivered the files of a published zip in other bytes. That
+// zip is verified and stored. [Gate.Publish] can commit it once the published one has left the catalog.
+type RepackedError struct{ Verified *Verified }
+
+func (*RepackedError) Error() string {
+	return "the zip has the recorded hash, but is packed differently"
+}
 
 // Options holds the settings of an ingest for which no client waits.
 type Options struct {
@@ -34,9 +38,10 @@ type Options struct {
 // manifest. It returns the new manifest, and the artifact's contents if they are in memory. Its errors
 // do not name the artifact.
 //
-// If the current manifest already lists the artifact, the upstream must deliver the same bytes,
-// unless [Config.ForgetZip] is set. For a new private version, all three artifacts are fetched
-// regardless of k. If the source has no .info file for it, the manifest is published without one.
+// If the current manifest already lists an info or go.mod, the upstream must deliver the same bytes.
+// A zip needs only the recorded h1; see [RepackedError]. For a new private version, all three
+// artifacts are fetched regardless of k. If the source has no .info file for it, the manifest is
+// published without one.
 func (g *Gate) Ingest(ctx context.Context, current artifact.Manifest, k artifact.Kind,
 	o Options) (artifact.Manifest, []byte, error) {
 	ctx, end := g.measure(ctx)
@@ -75,12 +80,7 @@ func (g *Gate) ingest(ctx context.Context, current artifact.Manifest, k artifact
 	stopCompanion := in.fetchCompanion(ctx, current)
 	defer stopCompanion()
 
-	err := in.fetchWithRecord(ctx, current)
-	if errors.Is(err, errOtherBytes) {
-		in.endSpread()
-		return g.replaceZip(ctx, current, o)
-	}
-	if err != nil {
+	if err := in.fetchWithRecord(ctx, current); err != nil {
 		return current, nil, err
 	}
 
@@ -89,6 +89,9 @@ func (g *Gate) ingest(ctx context.Context, current artifact.Manifest, k artifact
 		in.republish(ctx)
 		in.reportStored()
 		return current, in.data, nil
+	}
+	if !in.want.IsZero() {
+		return current, nil, &RepackedError{Verified: in.verified()}
 	}
 
 	if current.Record.IsZero() && g.config.Private.IsServed(mv.Path) {
@@ -115,16 +118,6 @@ func (g *Gate) ingest(ctx context.Context, current artifact.Manifest, k artifact
 		sibling.reportStored()
 	}
 	return published, in.data, nil
-}
-
-// replaceZip ingests a zip in place of the published one, which this node has evicted. The upstream
-// can have different bytes with the same sum, for example after a restore.
-func (g *Gate) replaceZip(ctx context.Context, current artifact.Manifest, o Options) (artifact.Manifest, []byte, error) {
-	if err := g.config.ForgetZip(ctx, current.Module); err != nil {
-		return current, nil, err
-	}
-	current.Zip = artifact.Ref{}
-	return g.ingest(ctx, current, artifact.Zip, o)
 }
 
 // fetchWithRecord takes an artifact from the upstream through steps 1 to 4.

@@ -164,8 +164,8 @@ func (in *intake) receive(ctx context.Context, d *store.Draft, body io.Reader, s
 	return err
 }
 
-// verify checks the download against the record and, if the artifact is already published, against
-// the published digest. If the source is at fault, verify reports that and quarantines the draft.
+// verify checks the download against the record and, for a published info or go.mod, against the
+// published digest. If the source is at fault, verify reports that and quarantines the draft.
 func (in *intake) verify(ctx context.Context, d *store.Draft, source string) error {
 	defer trace.Begin(ctx, trace.Verify).End()
 
@@ -177,10 +177,8 @@ func (in *intake) verify(ctx context.Context, d *store.Draft, source string) err
 	}
 
 	err := in.check(ctx, d)
-	if err == nil && !in.want.IsZero() && in.want != in.refOf(d) {
-		if in.kind == artifact.Zip && in.gate.config.ForgetZip != nil {
-			return errOtherBytes
-		}
+	needsSameBytes := in.kind != artifact.Zip && !in.want.IsZero()
+	if err == nil && needsSameBytes && in.want != in.refOf(d) {
 		err = fmt.Errorf("the source now has other bytes than those that were published, %v, not %v; a published version never changes: %w",
 			in.refOf(d), in.want, artifact.ErrVerification)
 	}

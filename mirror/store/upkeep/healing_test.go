@@ -158,9 +158,9 @@ func TestScrubHealsFromUpstream(t *testing.T) {
 	})
 }
 
-// A repacked zip with the same go.sum hash does not replace the published bytes, and the report
-// says why. The repair succeeds when the upstream has the right bytes again.
-func TestScrubHealsWithTheSameBytesOnly(t *testing.T) {
+// While the catalog cannot drop a lost zip, a repacked one is only served, and the report says why. The
+// repair succeeds when the upstream has the published bytes again.
+func TestScrubReportsAZipThatCannotBeReplaced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, n := solo(t, false, rig.NoHotCache)
 		refs := c.Fill(2)
@@ -170,10 +170,10 @@ func TestScrubHealsWithTheSameBytesOnly(t *testing.T) {
 		c.Up.Tamper(mv, artifact.Zip, mirrortest.Repack)
 		n.Spoil("flip", refs[1])
 		st := n.ScrubAll()
-		if h := st.Health; h.Unhealed != 1 || !strings.Contains(h.List[0].Error, "the source now has other bytes than those that were published") || !strings.Contains(h.List[0].Error, "never changes") {
+		if h := st.Health; h.Unhealed != 1 || !strings.Contains(h.List[0].Error, "cannot replace the lost one now") {
 			t.Fatalf("health: %+v", h)
 		}
-		n.Want("/example.com/m1/@v/v1.0.0.zip", 503, "other bytes than those that were published")
+		n.UncommittedAnswer("/example.com/m1/@v/v1.0.0.zip", "PK")
 		if err := n.Blob(refs[1]); err == nil {
 			t.Error("the node holds it")
 		}
@@ -186,8 +186,8 @@ func TestScrubHealsWithTheSameBytesOnly(t *testing.T) {
 		if err := n.Blob(refs[1]); err != nil {
 			t.Error(err)
 		}
-		if q, err := n.Store.Quarantined(); err != nil || len(q) != 1 {
-			t.Errorf("what the upstream sent: %v, %v", q, err)
+		if q, err := n.Store.Quarantined(); err != nil || len(q) > 0 {
+			t.Errorf("the quarantine has %v, %v, want nothing from the upstream", q, err)
 		}
 	})
 }

@@ -327,6 +327,9 @@ func (p *puller) pull(ctx context.Context, b *missingBlob, lost bool) (err error
 	if err := p.syncer.config.Pull(ctx, man, b.kind, lost); err != nil {
 		return err
 	}
+	if p.syncer.isDropped(ctx, man, b.kind) {
+		return nil // a zip with the same files has replaced it
+	}
 	// Check the blob against this version's record. Concurrent pulls of one digest share a
 	// download, which may have been verified only for another version.
 	return p.syncer.config.Gate.CheckGenuine(ctx, man, b.kind)

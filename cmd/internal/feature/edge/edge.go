@@ -31,9 +31,6 @@
 //     second for every 200 stored modules.
 //   - While the link is down, a request for a private module gets 503 if its OIDC token grants none
 //     of the edge's private modules, unless the centre has --require-login.
-//   - The edge's audit log can show a removal and an immediate undo that no admin made. The edge
-//     has then replaced a zip because the centre's copy is packed differently, for example after a
-//     restore. The go.sum hash is the same.
 package edge
 
 import (
