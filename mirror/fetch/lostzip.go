@@ -42,8 +42,8 @@ func (f *Fetcher) replaceLostZip(ctx context.Context, current artifact.Manifest,
 	return man, err
 }
 
-// swapZip drops the zip of current, and publishes v. If it fails in between, the version has no zip, as
-// after an eviction. If another node does the same, the first publication wins.
+// swapZip drops the zip of current, and publishes v. If it fails in between, the version has no
+// zip, as after an eviction. If another node does the same, the first publication wins.
 func (f *Fetcher) swapZip(ctx context.Context, current artifact.Manifest, v *gate.Verified) (artifact.Manifest, error) {
 	mv, lost := current.Module, current.Zip
 	if err := f.config.DropLost(ctx, mv, lost); err != nil {

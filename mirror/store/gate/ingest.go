@@ -19,7 +19,7 @@ import (
 // package comment explains what a crash leaves behind at each step.
 
 // RepackedError means that a source has delivered the files of a published zip in other bytes. That
-// zip is verified and stored. [Gate.Publish] can commit it once the published one has left the catalog.
+// zip is verified and stored. [Gate.Publish] can commit it once the published one is dropped.
 type RepackedError struct{ Verified *Verified }
 
 func (*RepackedError) Error() string {
