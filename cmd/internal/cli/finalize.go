@@ -92,7 +92,7 @@ func previewFinalize(w io.Writer, level replicate.Level, status api.Status, memb
 	isInUse := func(n own.NameStatus) bool { return n.State != own.Retired }
 	if db := status.OwnSumDB; db != nil && slices.ContainsFunc(db.Names, isInUse) {
 		fmt.Fprintln(w, "That rollback also changes every client's GOSUMDB, "+
-			"because the private checksum database then needs a new name.")
+			"unless the private checksum database continues from the bucket (--own-sumdb-bucket).")
 	}
 
 	var down []string
