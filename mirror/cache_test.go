@@ -42,7 +42,7 @@ func TestCachesTakeWhatTheySay(t *testing.T) {
 	sizes["hot"], sizes["asked"] = b.HotBytes, b.Parts.Prefetcher.CacheSizes()["asked"]
 	for name, fill := range map[string]func(module.Version){
 		"hot":    func(mv module.Version) { b.PutHotInfo(mv, info) },
-		"list":   func(mv module.Version) { _, _, _ = b.Parts.Resolver.List(t.Context(), mv.Path, false) },
+		"list":   func(mv module.Version) { _, _ = b.Parts.Resolver.List(t.Context(), mv.Path, false) },
 		"latest": func(mv module.Version) { _, _, _ = b.Parts.Resolver.Latest(t.Context(), mv.Path, false) },
 		"absent": func(mv module.Version) {
 			err := artifact.NotExist("%s: the source: http://127.0.0.1:1/%s: 404 Not Found: not found", mv, mv)

@@ -14,6 +14,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/artifact/modfacts"
 	"modmirror/mirror/fetch"
+	"modmirror/mirror/fetch/offer"
 	"modmirror/mirror/fetch/resolve"
 	"modmirror/mirror/guard"
 )
@@ -78,7 +79,7 @@ func (m *Mirror) getOnce(ctx context.Context, rd *reader, req artifact.Request) 
 	if err != nil {
 		return nil, err
 	}
-	parsed.Tagged = req.Tagged
+	parsed.Tagged, parsed.OnlyRecorded = req.Tagged, req.OnlyRecorded
 	if err := m.mayRead(rd, parsed.Module.Path); err != nil {
 		return nil, err
 	}
@@ -147,8 +148,15 @@ type openResult struct {
 }
 
 // open applies the rules and returns the requested content. It is shared by [Mirror.Get] and the
-// HTTP handler. The caller must have called mayRead, and must close the content even after an
-// error.
+// HTTP handler. The caller must close the content even after an error.
+//
+// A request passes these checks, in this order:
+//
+//  1. The client may read the path. The caller has checked that with mayRead, before any source is asked.
+//  2. The checks for its kind: openArtifact, openQuery, or for a list and @latest the steps of package
+//     choose. They are repeated once if a git tag turns out to have moved.
+//  3. The credential is still valid, and an error reveals nothing about another repository: finishOpen.
+//  4. The private entries have not changed meanwhile. Otherwise the request starts again at 1.
 func (m *Mirror) open(ctx context.Context, rd *reader, req artifact.Request) (c openResult, err error) {
 	for {
 		rd.watch.AllowExpiry()
@@ -189,8 +197,11 @@ func needsTagCheck(req artifact.Request, c openResult, err error) bool {
 }
 
 func (m *Mirror) openOnce(ctx context.Context, rd *reader, req artifact.Request) (openResult, error) {
-	if req.Op != artifact.OpArtifact {
+	switch req.Op {
+	case artifact.OpList, artifact.OpLatest:
 		return m.openVersions(ctx, rd, req)
+	case artifact.OpQuery:
+		return m.openQuery(ctx, rd, req)
 	}
 
 	c, err := m.openArtifact(ctx, rd, req)
@@ -221,57 +232,52 @@ func (m *Mirror) finishOpen(ctx context.Context, rd *reader, req artifact.Reques
 	return nil
 }
 
-// openVersions returns a list, @latest or the info of a query.
+// openVersions returns a list or @latest.
 func (m *Mirror) openVersions(ctx context.Context, rd *reader, req artifact.Request) (c openResult, err error) {
 	req.ForGo = req.Op == artifact.OpList && rd.audience != guard.Public && !req.Tagged
+	wantsNotes := rd.request.Header[artifact.NotesHeader] != nil
 
-	if req.Op == artifact.OpQuery {
-		c.answer, c.Outcome, err = m.resolver.QueryOrRepeat(ctx, req)
-		err = m.checkAdvice(ctx, rd, req, err)
-	} else {
-		c.answer, c.Outcome, err = m.config.Filter.Deliverable(ctx, req)
-	}
+	r, err := m.config.Filter.Versions(ctx, offer.Request{Request: req, Reader: permissions{m, rd}, WantsNotes: wantsNotes})
+	c.answer, c.Outcome, c.staleness = r.Answer, r.Outcome, r.Staleness
+	return c, err
+}
+
+// openQuery returns the info of a branch, a commit or a version prefix.
+func (m *Mirror) openQuery(ctx context.Context, rd *reader, req artifact.Request) (c openResult, err error) {
+	// 1. The source resolves the query.
+	c.answer, c.Outcome, err = m.resolver.QueryOrRepeat(ctx, req)
 	if modfacts.PlaceOf(err) == modfacts.PackageElsewhere {
-		c.answer, err = m.versionsBeforeMove(ctx, rd, req, cmp.Or(m.mayReadParent(ctx, rd, req, err), err))
-		return c, err
+		return c, cmp.Or(m.mayReadParent(ctx, rd, req, err), err)
 	}
 	if err != nil {
-		return c, err
+		return c, m.checkAdvice(ctx, rd, req, err)
 	}
 	c.staleness = c.answer.Staleness
 
-	// A private module may be hosted in a repository with a different path, called its alias.
-	alias, err := m.answerAlias(ctx, rd, req, c.answer)
-	if err != nil {
-		c.answer, err = m.versionsBeforeMove(ctx, rd, req, err)
+	// 2. The client may read its repository, and the rules allow its version.
+	if err := m.checkResolved(ctx, rd, req, c.answer); err != nil {
 		return c, err
-	}
-	if req.Op == artifact.OpList {
-		if c.answer, err = m.resolver.WithoutFormerVersions(ctx, req.Module.Path, c.answer); err != nil {
-			return c, err
-		}
-	}
-	if rd.audience != guard.Public && m.isListFromProxy(req) {
-		if alias, err = m.config.Filter.NewestAlias(ctx, req.Module.Path); err != nil {
-			return c, err
-		}
 	}
 
-	// Apply the rules for the module's own path, and then those for the alias.
-	if c.answer, err = m.config.Filter.Allowed(ctx, req, guard.Alias{}, c.answer); err != nil {
-		return c, err
+	// 3. The version is not stored from another commit. That error names a tag, so it comes last.
+	return c, m.resolver.CheckTag(ctx, req.Module, c.answer)
+}
+
+// checkResolved checks the version to which a query has resolved. A private module may be hosted in a
+// repository with a different path, called its alias. The rules for both paths apply.
+func (m *Mirror) checkResolved(ctx context.Context, rd *reader, req artifact.Request, info *resolve.Answer) error {
+	alias, err := m.answerAlias(ctx, rd, req, info)
+	if err != nil {
+		return err
+	}
+
+	if _, err := m.config.Filter.CheckInfo(ctx, req, guard.Alias{}, info.Body); err != nil {
+		return err
 	}
 	if alias.Path != "" {
-		c.answer, err = m.config.Filter.Allowed(ctx, req, alias, c.answer)
+		_, err = m.config.Filter.CheckInfo(ctx, req, alias, info.Body)
 	}
-
-	if err == nil && req.Op == artifact.OpQuery {
-		err = m.resolver.CheckTag(ctx, req.Module, c.answer)
-	}
-	if err == nil && req.Op == artifact.OpList && rd.request.Header[artifact.NotesHeader] != nil {
-		c.answer, err = m.resolver.WithNotes(ctx, req.Module.Path, c.answer)
-	}
-	return c, err
+	return err
 }
 
 // checkAdvice removes the advice from a [resolve.BranchError] if the client may not have the version
@@ -283,11 +289,8 @@ func (m *Mirror) checkAdvice(ctx context.Context, rd *reader, req artifact.Reque
 	}
 
 	req.CachedOnly = true
-	alias, accessErr := m.answerAlias(ctx, rd, req, branch.Pin)
-	for _, alias := range []guard.Alias{{}, alias} {
-		if _, ruleErr := m.config.Filter.Allowed(ctx, req, alias, branch.Pin); accessErr != nil || ruleErr != nil {
-			return branch.Unwrap()
-		}
+	if m.checkResolved(ctx, rd, req, branch.Pin) != nil {
+		return branch.Unwrap()
 	}
 	return err
 }
@@ -296,13 +299,18 @@ func (m *Mirror) checkAdvice(ctx context.Context, rd *reader, req artifact.Reque
 func (m *Mirror) openArtifact(ctx context.Context, rd *reader, req artifact.Request) (c openResult, err error) {
 	c.epoch = m.guard.Epoch()
 	tagMayMove := req.Kind == artifact.Zip && m.isUnstoredTag(ctx, req.Module)
+
+	// 1. It is no public version of a path that has become private.
 	if err := m.config.Filter.CheckShadowed(ctx, req); err != nil {
 		return c, err
 	}
+
+	// 2. The rules for its path allow it. A refused version is not fetched.
 	if c.cacheable, err = m.config.Filter.CheckRequest(ctx, req, guard.Alias{}); err != nil {
 		return c, err
 	}
 
+	// 3. It exists, and has passed the gate. The rules allow the commit in an info.
 	if req.Kind == artifact.Info {
 		err = m.openInfo(ctx, rd, req, &c)
 	} else {
@@ -312,13 +320,13 @@ func (m *Mirror) openArtifact(ctx context.Context, rd *reader, req artifact.Requ
 		return c, err
 	}
 
+	// 4. The client may read the repository that it comes from.
 	alias, err := m.storedAlias(ctx, rd, req.Module)
 	if err != nil {
 		return c, err
 	}
 
-	// If the module is hosted in a repository with a different path (its alias), the rules for that
-	// path apply as well.
+	// 5. If that repository has a different path (its alias), the rules for that path allow it too.
 	if alias.Path != "" {
 		c.cacheable = false
 		if req.Kind == artifact.Info {
@@ -328,7 +336,7 @@ func (m *Mirror) openArtifact(ctx context.Context, rd *reader, req artifact.Requ
 		}
 	}
 
-	// If the rules or the tag may have changed since the first check of a zip, check it again.
+	// 6. If the rules or the tag may have changed since step 2, the rules still allow a zip.
 	mayDiffer := tagMayMove || c.epoch != m.guard.Epoch()
 	if err == nil && mayDiffer && req.Kind == artifact.Zip {
 		var cacheable bool
@@ -336,6 +344,7 @@ func (m *Mirror) openArtifact(ctx context.Context, rd *reader, req artifact.Requ
 		c.cacheable = c.cacheable && cacheable
 	}
 
+	// 7. The rules allow the licence in a zip.
 	licenceChecked := c.cacheable && c.epoch == m.guard.Epoch()
 	if err == nil && !licenceChecked && req.Kind == artifact.Zip {
 		err = m.config.Filter.CheckZip(ctx, req, c.Artifact)

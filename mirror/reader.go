@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"path"
 
 	"golang.org/x/mod/module"
 
@@ -131,6 +132,44 @@ func (m *Mirror) answerAlias(ctx context.Context, rd *reader, req artifact.Reque
 	alias, needsLogin, err := m.guard.MayReadAnswer(rd.request, req.Module.Path, a.Body)
 	m.noteAccess(rd, needsLogin, err)
 	return alias, err
+}
+
+// mayReadParent checks the client's permission for a path that leads to another repository, and is only
+// a package there. Its list would show that it was a module, and only the parent's @latest names the
+// repository. If there is no parent module, mayReadParent returns notFound.
+func (m *Mirror) mayReadParent(ctx context.Context, rd *reader, req artifact.Request, notFound error) error {
+	for parent := path.Dir(req.Module.Path); m.config.Private.IsFromGit(parent); parent = path.Dir(parent) {
+		a, _, err := m.resolver.Latest(ctx, parent, req.CachedOnly)
+		if artifact.IsAbsent(err) {
+			continue
+		}
+		if err != nil {
+			return err
+		}
+
+		_, needsLogin, err := m.guard.MayReadAnswer(rd.request, req.Module.Path, a.Body)
+		m.noteAccess(rd, needsLogin, err)
+		return err
+	}
+	return notFound
+}
+
+// permissions implements [offer.Reader].
+type permissions struct {
+	mirror *Mirror
+	reader *reader
+}
+
+func (p permissions) MayReadRepository(ctx context.Context, req artifact.Request, info *resolve.Answer) (guard.Alias, error) {
+	return p.mirror.answerAlias(ctx, p.reader, req, info)
+}
+
+func (p permissions) MayReadParent(ctx context.Context, req artifact.Request, notFound error) error {
+	return p.mirror.mayReadParent(ctx, p.reader, req, notFound)
+}
+
+func (p permissions) Version(ctx context.Context, mv module.Version) (guard.Version, error) {
+	return p.mirror.guard.Version(ctx, p.mirror.guard.ClientOf(p.reader.request), mv)
 }
 
 // isListFromProxy reports whether req asks for a list from a proxy or from uploads, and not from git.

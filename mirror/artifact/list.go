@@ -1,6 +1,7 @@
 package artifact
 
 import (
+	"iter"
 	"slices"
 	"strconv"
 	"strings"
@@ -15,19 +16,31 @@ import (
 // command, ParseList skips pseudo-versions and versions that are not valid for path. The result is
 // never nil.
 func ParseList(b []byte, path string) []string {
+	return validTags(path, func(yield func(string) bool) {
+		for line := range strings.Lines(string(b)) {
+			if fields := strings.Fields(line); len(fields) > 0 && !yield(fields[0]) {
+				return
+			}
+		}
+	})
+}
+
+// ValidTags is like [ParseList], for versions that another mirror has sent as values.
+func ValidTags(versions []string, path string) []string {
+	return validTags(path, slices.Values(versions))
+}
+
+func validTags(path string, versions iter.Seq[string]) []string {
 	list := []string{}
 	if module.CheckPath(path) != nil {
 		return list
 	}
 
 	_, major, _ := module.SplitPathVersion(path)
-	for line := range strings.Lines(string(b)) {
-		fields := strings.Fields(line)
-		if len(fields) == 0 || module.CanonicalVersion(fields[0]) != fields[0] || module.IsPseudoVersion(fields[0]) {
-			continue
-		}
-		if module.CheckPathMajor(fields[0], major) == nil {
-			list = append(list, strings.Clone(fields[0]))
+	for v := range versions {
+		isTag := v != "" && module.CanonicalVersion(v) == v && !module.IsPseudoVersion(v)
+		if isTag && module.CheckPathMajor(v, major) == nil {
+			list = append(list, strings.Clone(v))
 		}
 	}
 

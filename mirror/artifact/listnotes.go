@@ -27,7 +27,7 @@ func ParseListNotes(list []byte, path string) (n ListNotes, ok bool) {
 	for line := range strings.Lines(string(list)) {
 		switch key, value, _ := strings.Cut(strings.TrimSpace(line), " "); key {
 		case "#untagged":
-			n.Untagged, ok = ParseList(FormatList(strings.Fields(value)), path), true
+			n.Untagged, ok = ValidTags(strings.Fields(value), path), true
 		case "#package":
 			n.IsPackage, ok = value == "true", true
 		}

@@ -18,6 +18,8 @@ type Question struct {
 	// ForGo is true if a go command waits for the list of a private module. That command reads the
 	// newest go.mod next, so an edge lets its centre store that version to test it.
 	ForGo bool
+	// ForLatest is true if a list is requested because the source has no @latest.
+	ForLatest bool
 }
 
 // Reply is a source's response to a [Question].

@@ -29,14 +29,15 @@ const (
 
 // Request is a request of the GOPROXY protocol.
 type Request struct {
-	Op         Op
-	Module     module.Version // the version is empty for OpList and OpLatest, a query for OpQuery
-	Kind       Kind           // the requested artifact, if Op is OpArtifact
-	CachedOnly bool           // answer from stored data, never fetch
-	OnlyHeld   bool           // with CachedOnly: a list or @latest has only versions whose zips are stored
-	Tagged     bool           // the caller only reads git tags: store none, and answer OpLatest with the highest
-	Async      bool           // the caller needs only the bytes, so a node may commit them later
-	ForGo      bool           // see [Question.ForGo]
+	Op           Op
+	Module       module.Version // the version is empty for OpList and OpLatest, a query for OpQuery
+	Kind         Kind           // the requested artifact, if Op is OpArtifact
+	CachedOnly   bool           // answer from stored data, never fetch
+	OnlyHeld     bool           // with CachedOnly: a list or @latest has only versions whose zips are stored
+	OnlyRecorded bool           // a list has only versions whose go.mod is stored
+	Tagged       bool           // the caller only reads git tags: store none, and answer OpLatest with the highest
+	Async        bool           // the caller needs only the bytes, so a node may commit them later
+	ForGo        bool           // see [Question.ForGo]
 }
 
 // Question returns what a source is asked for r, which must not be for an artifact.

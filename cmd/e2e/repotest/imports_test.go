@@ -47,7 +47,7 @@ var layers = map[string]string{
 	"mirror/web":          ". pages manual > stored usage > layout markdown browse > words",
 	"mirror/web/browse":   "diff index > .",
 	"mirror/warm":         ". webhook > modlist",
-	"mirror/fetch":        "offer prefetch > . > resolve transfer > health > traits",
+	"mirror/fetch":        "offer prefetch > . > resolve transfer > health choose > traits",
 	"mirror/remote":       "edge feed records > rules",
 	"mirror/store":        "upkeep repack dl > gate > . bucket",
 	"mirror/store/bucket": "s3 gcs azure > rest > .",

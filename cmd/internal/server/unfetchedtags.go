@@ -42,8 +42,8 @@ func (n *Node) warnOfLeavingGit(old, next config.Private) (warnings []string) {
 	ctx, cancel := context.WithTimeout(context.Background(), tagsTimeout)
 	defer cancel()
 	tags := n.unfetchedTags(ctx, leavesGit, func(path string) []string {
-		if list, _, err := n.modules.Resolver.List(ctx, path, resolve.AllowNetwork); err == nil {
-			return strings.Fields(string(list.Body))
+		if list, err := n.modules.Resolver.List(ctx, path, resolve.AllowNetwork); err == nil {
+			return slices.Clone(list)
 		}
 		return nil // the warning does not claim to name every tag
 	})

@@ -91,7 +91,10 @@ func TestListStoresWhatTheGoCommandReads(t *testing.T) {
 			g.Want(rig.LibPath+"@v/list", 200, "")
 			synctest.Wait()
 
-			stored := g.Parts.Resolver.WithGoMod(t.Context(), "example.com/lib")
+			stored, err := g.Parts.Resolver.WithGoMod(t.Context(), "example.com/lib")
+			if err != nil {
+				t.Fatal(err)
+			}
 			artifact.SortVersions(stored)
 			if got := strings.Join(stored, " "); got != c.want {
 				t.Errorf("stored go.mod files: %s, want %s", got, c.want)

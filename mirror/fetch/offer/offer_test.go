@@ -8,22 +8,19 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/fetch/fetchtest"
-	"modmirror/mirror/guard"
+	"modmirror/mirror/fetch/offer"
 )
 
 // wantList checks the versions of example.com/m that a client is offered.
 func wantList(t *testing.T, n *fetchtest.Node, want string) {
 	t.Helper()
 	req := artifact.Request{Op: artifact.OpList, Module: module.Version{Path: "example.com/m"}}
-	list, _, err := n.Filter.Deliverable(t.Context(), req)
+	list, err := n.Filter.Versions(t.Context(), offer.Request{Request: req})
 	if err != nil {
-		t.Fatalf("Deliverable: %v", err)
-	}
-	if list, err = n.Filter.Allowed(t.Context(), req, guard.Alias{}, list); err != nil {
-		t.Fatalf("Allowed: %v", err)
+		t.Fatal(err)
 	}
 
-	if got := string(list.Body); got != want {
+	if got := string(list.Answer.Body); got != want {
 		t.Errorf("list = %q, want %q", got, want)
 	}
 }

@@ -1,84 +1,92 @@
 package offer
 
 import (
+	"bytes"
 	"cmp"
 	"context"
-	"fmt"
-	"slices"
-	"strings"
-	"time"
 
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/artifact/modquery"
 	"modmirror/mirror/base/retry"
+	"modmirror/mirror/fetch/choose"
 	"modmirror/mirror/fetch/resolve"
 	"modmirror/mirror/guard"
 )
 
-// checkFetch returns an error if clients cannot download a listed version that is not stored. For the
-// other arguments, see [resolve.Resolver.IsAvailable].
-func (f *Filter) checkFetch(ctx context.Context, req artifact.Request, missing module.Version,
-	staleSince time.Time) error {
+// testOutage adds the result of a test download, or of a test of the checksum database, to the view.
+func (s *selection) testOutage(ctx context.Context, need choose.Need) error {
+	tested := s.at(need.Versions[0])
+
+	var obstacle error
+	if need.Kind == choose.NeedSigning {
+		obstacle = s.checkSign(ctx, s.req.Request, tested)
+		choose.Put(&s.outage.SignErrs, tested.Version, obstacle)
+	} else {
+		obstacle = s.checkFetch(ctx, tested)
+		man, err := s.config.Resolver.Manifest(context.WithoutCancel(ctx), tested)
+		if err != nil {
+			return err
+		}
+		s.outage.Download = &choose.Download{Err: obstacle, HasGoMod: !man.Mod.IsZero()}
+	}
+
+	isWorking := obstacle == nil && (s.outage.Download == nil || s.outage.Download.Err == nil)
+	if isWorking && s.whole.Staleness.IsUnconfirmed() && !s.hasReread {
+		s.reread(ctx)
+	}
+	return nil
+}
+
+// reread replaces a stale response. A test has waited for its refresh, which may have found a new version.
+func (s *selection) reread(ctx context.Context) {
+	cached := artifact.Request{Op: s.req.Op, Module: s.req.Module, CachedOnly: true}
+	newer, _, err := s.config.Resolver.ListOrLatest(ctx, cached)
+	if err == nil && !bytes.Equal(newer.Body, s.whole.Body) {
+		s.setSource(newer)
+		s.hasReread, s.outage.Download = true, nil
+		s.view.Facts, s.view.Sets, s.view.Stored, s.view.CachedList = nil, nil, nil, nil
+	}
+}
+
+// checkFetch returns an error if clients cannot download a listed version that is not stored.
+func (s *selection) checkFetch(ctx context.Context, missing module.Version) error {
 	var err error
 	fetch := func(ctx context.Context, k artifact.Kind) error {
-		if req.Tagged && f.isGitTag(missing) {
-			_, _, err = f.config.Resolver.Query(ctx, missing, resolve.AllowNetwork)
+		if s.req.Tagged && s.isGitTag(missing) {
+			_, _, err = s.config.Resolver.Query(ctx, missing, resolve.AllowNetwork)
 			return err
 		}
 
 		test := artifact.Request{Op: artifact.OpArtifact, Module: missing, Kind: k}
-		if _, err = f.CheckRequest(ctx, test, guard.Alias{}); err == nil {
-			err = f.config.Fetcher.Ensure(ctx, test)
+		if _, err = s.CheckRequest(ctx, test, guard.Alias{}); err == nil {
+			err = s.config.Fetcher.Ensure(ctx, test)
 		}
 		return err
 	}
 
-	if f.config.Resolver.IsAvailable(ctx, req, staleSince, fetch) {
+	if s.canDownload(ctx, fetch) {
 		return nil
 	}
 	return cmp.Or(err, artifact.ErrUnavailable)
 }
 
+// canDownload reports whether new versions can be fetched. If the source's response was stale, it first
+// waits for the refresh. An answer that has just expired is stale too. For fetch, see
+// [health.Monitor.CanDownload].
+func (s *selection) canDownload(ctx context.Context, fetch func(context.Context, artifact.Kind) error) bool {
+	r := s.config.Resolver
+	if s.whole.Staleness.IsUnconfirmed() && !r.IsRefreshed(ctx, s.req.Request, s.start) {
+		return false
+	}
+	return r.Health.CanDownload(ctx, s.view.Path, fetch)
+}
+
+func noDownload(context.Context, artifact.Kind) error { return nil }
+
 // isGitTag reports whether a download of mv could make a tag permanent.
 func (f *Filter) isGitTag(mv module.Version) bool {
 	return f.config.Resolver.Source(mv.Path).TagsCanChange && !module.IsPseudoVersion(mv.Version)
-}
-
-// isRefreshed reports whether the source has responded after a client got a stale answer. An answer
-// that has just expired is stale, too, while its refresh runs in the background.
-func (f *Filter) isRefreshed(ctx context.Context, req artifact.Request, staleSince time.Time) bool {
-	noDownload := func(context.Context, artifact.Kind) error { return nil }
-	return f.config.Resolver.IsAvailable(ctx, req, staleSince, noDownload)
-}
-
-// checkSignNewest calls [Filter.checkSign] for the newest version that is offered or stored. It
-// returns nil if there is no stored version to fall back on.
-func (f *Filter) checkSignNewest(ctx context.Context, req artifact.Request, a *resolve.Answer) error {
-	path := req.Module.Path
-	in := inputs{key: fmt.Sprintln(path, req.Op), state: f.stateOf(path), answer: a.Body}
-	newest, ok := f.newestKnown.get(in)
-	if !ok {
-		held, err := f.config.Resolver.Held(ctx, path, nil)
-		if err != nil {
-			return nil
-		}
-
-		offered := versionsIn(req.Op, a)
-		cached := f.config.Fetcher.Cached(ctx, path, held)
-		if len(offered) > 0 && len(cached) > 0 {
-			newest = strings.Clone(modquery.Newest(path, slices.Concat(offered, cached)).Version)
-		}
-		if ctx.Err() == nil {
-			f.newestKnown.put(in, newest, len(newest), len(offered)+len(held))
-		}
-	}
-
-	if newest == "" {
-		return nil
-	}
-	return f.checkSign(ctx, req, module.Version{Path: path, Version: newest})
 }
 
 // checkSign returns an error if the cluster's checksum database cannot currently sign new records.

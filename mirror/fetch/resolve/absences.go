@@ -33,15 +33,22 @@ func (r *Resolver) Absent(key string) error {
 // NoteAbsent caches err under the given key if it is a definite "not found". It returns the error
 // to send to the client.
 func (r *Resolver) NoteAbsent(key, path string, err error) error {
+	if r.cacheAbsence(key, path, err) {
+		return &CacheableError{err}
+	}
+	return err
+}
+
+// cacheAbsence reports whether err is a definite "not found", which it then caches.
+func (r *Resolver) cacheAbsence(key, path string, err error) bool {
 	if !artifact.IsDefinitelyAbsent(err) {
-		return err
+		return false
 	}
 
 	// The original error takes much more memory than its message and codes.
 	text := printable.Truncate(err.Error(), artifact.MaxReason)
-	ttl := r.Source(path).NotFoundTTL
-	r.absent.Put(key, artifact.Absence{Text: text, Codes: artifact.CodesOf(err)}, int64(len(text)), ttl)
-	return &CacheableError{err}
+	r.absent.Put(key, artifact.Absence{Text: text, Codes: artifact.CodesOf(err)}, int64(len(text)), r.Source(path).NotFoundTTL)
+	return true
 }
 
 // ForgetAbsent removes the "not found" error that is cached under the given key.

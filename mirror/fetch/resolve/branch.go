@@ -53,7 +53,7 @@ func isBranch(query module.Version, body []byte) bool {
 		return false
 	}
 
-	info, _ := artifact.ParseInfo(body) // parseEntry has checked it
+	info := infoIn(body)
 	if releaseNumber.MatchString(query.Version) {
 		return info.IsFromBranch()
 	}
@@ -105,20 +105,23 @@ func (b *branches) isOvertaken(ctx context.Context, path string, last artifact.R
 // hasLaterVersion reports whether a version that may descend from the one in an info has been listed
 // or stored since the given time.
 func (b *branches) hasLaterVersion(ctx context.Context, path string, body []byte, since time.Time) bool {
-	tip, _ := artifact.ParseInfo(body)
+	tip := infoIn(body)
 	mayFollow := func(version string) bool {
 		if semver.Compare(version, tip.Version) <= 0 {
 			return false
 		}
-		info, _ := artifact.ParseInfo(b.InfoOf(ctx, module.Version{Path: path, Version: version}).Body)
+		info := b.InfoOf(ctx, module.Version{Path: path, Version: version}).Info
 		if !b.config.sources.Of(path).CanBeAsked { // no query could clear a false suspicion
 			return info.Time.After(tip.Time)
 		}
 		return info.Time.IsZero() || !info.Time.Before(tip.Time)
 	}
 
-	l, _ := b.Index.Listing(ctx, path) // there may be none
-	latest, _ := artifact.ParseInfo(l.Latest)
+	l, err := b.Listing(ctx, path)
+	if err != nil {
+		return true // an error is better than an old commit
+	}
+	latest := infoIn(l.Latest)
 	isListed := l.Listed.After(since) && slices.ContainsFunc(l.Versions, mayFollow)
 	if isListed || l.LatestAt.After(since) && mayFollow(latest.Version) {
 		return true
@@ -205,7 +208,7 @@ func (b *branches) explain(ctx context.Context, mv module.Version, last artifact
 
 	advice := fmt.Sprintf("the branch may have moved since %s; to build its last known version, pin %s",
 		last.At.UTC().Format(time.DateOnly), pin.Version)
-	if tip, _ := artifact.ParseInfo(last.Body); tip.Version != pin.Version {
+	if infoIn(last.Body).Version != pin.Version {
 		advice = "the branch's last version is not stored; for an older one, possibly of another branch, pin " +
 			pin.Version
 	}

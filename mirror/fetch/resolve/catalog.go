@@ -99,15 +99,16 @@ func (c Catalog) Held(ctx context.Context, path string, skip func(version string
 // command does not request the info of a version in its go.sum. In that case InfoOf synthesizes
 // one, which may lack the optional Time field.
 func (c Catalog) InfoOf(ctx context.Context, mv module.Version) *Answer {
-	if info, _ := c.Info(ctx, mv); info != nil {
-		return NewAnswer(info)
+	body, _ := c.Info(ctx, mv) // a request for a damaged info repairs it
+	if a, err := parseInfo(body); err == nil {
+		return a
 	}
 
 	info := artifact.RevInfo{Version: mv.Version}
-	if module.IsPseudoVersion(mv.Version) {
-		info.Time, _ = module.PseudoVersionTime(mv.Version) // zero for an invalid date
+	if at, err := module.PseudoVersionTime(mv.Version); err == nil {
+		info.Time = at
 	}
-	return NewAnswer(info.JSON())
+	return NewInfo(info)
 }
 
 // Info returns the published info of mv, or nil.
@@ -132,84 +133,21 @@ func (c Catalog) Inline(ctx context.Context, man artifact.Manifest, k artifact.K
 	return b, nil
 }
 
-// Unretracted removes retracted versions from held, the module's stored versions, unless none would
-// remain. It reads the retractions from the go.mod of the newest version in the upstream's last
-// list. If that version is in held, it does nothing, because the go command will then read the
-// retractions itself.
-//
-// If the newest version retracts itself, Unretracted adds it to the result instead. The go command
-// then reads the retractions from its go.mod, but does not select it.
-func (c Catalog) Unretracted(ctx context.Context, path string, held []string) []string {
-	l, err := c.Index.Listing(ctx, path)
-	if err != nil || len(l.Versions) == 0 || len(held) == 0 {
-		return held
-	}
-	return c.UnretractedBy(ctx, modquery.Retracting(path, l.Versions), held)
-}
-
-// UnretractedBy is like [Catalog.Unretracted], but the caller supplies the newest version.
-func (c Catalog) UnretractedBy(ctx context.Context, newest module.Version, held []string) []string {
-	man, err := c.Manifest(ctx, newest)
-	// If clients are offered the newest version, the go command reads its retractions itself. Check
-	// held as well as the manifest, because an edge keeps the manifest after it evicts the zip.
-	isOffered := man.IsHeld() && slices.Contains(held, newest.Version)
-	if err != nil || isOffered {
-		return held
-	}
-
-	f, _ := c.localGoMod(ctx, newest)
-	if f.Retract.Contains(newest.Version) {
-		return append(held, newest.Version)
-	}
-	if kept := slices.DeleteFunc(slices.Clone(held), f.Retract.Contains); len(kept) > 0 {
-		return kept
-	}
-	return held
-}
-
-// localGoMod describes the go.mod of mv, and reports whether it is stored in the catalog itself.
-func (c Catalog) localGoMod(ctx context.Context, mv module.Version) (modquery.GoMod, bool) {
-	man, err := c.Manifest(ctx, mv)
-	if err != nil || man.Mod.IsZero() {
-		return modquery.GoMod{}, false
-	}
-	if man.Mod.Size > artifact.MaxInline {
-		return modquery.GoMod{Exists: true}, false
-	}
-
-	data, err := c.Inline(ctx, man, artifact.Mod)
-	if err != nil {
-		return modquery.GoMod{}, false
-	}
-	return modquery.ParseGoMod(mv.Path, data), true
-}
-
-// LatestOf returns the one of the given stored versions that @latest stands for. versions must not
-// be empty.
-func (c Catalog) LatestOf(ctx context.Context, path string, versions []string) module.Version {
-	read := func(mv module.Version) (modquery.GoMod, error) {
-		m, _ := c.localGoMod(ctx, mv)
-		return m, nil
-	}
-
-	mv, _ := selectLatest(path, c.Unretracted(ctx, path, slices.Clone(versions)), read) // read never fails
-
-	// If all versions are retracted, mv is one that Unretracted has added.
-	if !slices.Contains(versions, mv.Version) {
-		return modquery.Newest(path, versions)
-	}
-	return mv
+// HasStored reports whether the catalog shows any stored version of a module.
+func (c Catalog) HasStored(ctx context.Context, path string) bool {
+	first, _ := c.Index.FirstVersion(ctx, path) // a request for a version reports the error
+	return first != ""
 }
 
 // isStored reports whether body is an info whose version has a stored go.mod or zip.
 func (c Catalog) isStored(ctx context.Context, path string, body []byte) bool {
-	info, err := artifact.ParseInfo(body)
-	if err != nil {
+	version := infoIn(body).Version
+	if version == "" {
 		return false
 	}
 
-	man, _ := c.Manifest(ctx, module.Version{Path: path, Version: info.Version})
-	return !man.Mod.IsZero() || !man.Zip.IsZero()
+	man, err := c.Manifest(ctx, module.Version{Path: path, Version: version})
+	return err == nil && !(man.Mod.IsZero() && man.Zip.IsZero())
 }
 
 // commitHash matches a full or abbreviated commit hash.

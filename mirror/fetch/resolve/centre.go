@@ -123,7 +123,7 @@ func (r *Resolver) ImportDeletedTags(ctx context.Context, path string, versions 
 	if err != nil {
 		return err
 	}
-	deleted := modfacts.Facts{Untagged: artifact.ParseList(artifact.FormatList(versions), path)}
+	deleted := modfacts.Facts{Untagged: artifact.ValidTags(versions, path)}
 	list := artifact.Reply{Versions: deleted.Tagged(l.Versions), Notes: deleted.Notes()}
 	return r.importListing(ctx, path, &list, nil, cmp.Or(l.Listed, time.Unix(1, 0)))
 }

@@ -2,7 +2,6 @@ package resolve
 
 import (
 	"context"
-	"strings"
 
 	"golang.org/x/mod/module"
 
@@ -62,14 +61,10 @@ func (v GuardView) Resolve(ctx context.Context, mv module.Version) ([]byte, erro
 	return a.Body, nil
 }
 
-// Tags returns the current list of a module's versions.
+// Tags returns the current list of a module's versions. The caller must not change it.
 func (v GuardView) Tags(ctx context.Context, path string) ([]string, error) {
 	if v.IsUnlisted(path) {
 		return nil, nil
 	}
-	a, _, err := v.resolver.List(ctx, path, AllowNetwork)
-	if err != nil {
-		return nil, err
-	}
-	return strings.Fields(string(a.Body)), nil
+	return v.resolver.List(ctx, path, AllowNetwork)
 }

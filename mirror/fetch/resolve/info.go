@@ -80,7 +80,7 @@ func (r *Resolver) Head(ctx context.Context, path string, tagged *Answer, arrive
 	defer timeout.Stop()
 
 	// If the fallback is itself a recent commit, wait only briefly for a newer one.
-	if info, _ := artifact.ParseInfo(tagged.Body); module.IsPseudoVersion(info.Version) {
+	if module.IsPseudoVersion(tagged.Latest) {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, r.config.StaleWait)
 		defer cancel()
@@ -99,14 +99,18 @@ func (r *Resolver) Head(ctx context.Context, path string, tagged *Answer, arrive
 	return cmp.Or(head.answer, tagged)
 }
 
-// awaitInfo calls await, unless a client has just waited in vain for a response that cannot change.
+// awaitInfo runs a [Wait], unless a client has just waited in vain for a response that cannot change.
 func (r *Resolver) awaitInfo(ctx context.Context, req artifact.Request, request requester) result {
 	if _, failedRecently := r.failedInfos.Get(req.Module.String()); failedRecently {
 		if last := r.lookUpInfo(ctx, req.Module, artifact.ErrUnavailable); last.wait < health.WholeWindow {
 			return result{answer: last.answer, outcome: artifact.OutcomeStale, err: last.notFound}
 		}
 	}
-	return r.await(ctx, req, request, nil)
+
+	w := r.NewWait(ctx, req)
+	w.request = request
+	w.Run(ctx, nil)
+	return w.got
 }
 
 func (r *Resolver) queryRequester(req artifact.Request) requester {

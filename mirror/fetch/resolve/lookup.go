@@ -47,7 +47,8 @@ func (p *pathCache) lookUp(ctx context.Context, path string) (*entry, error) {
 	case isList && !l.Listed.IsZero():
 		return &entry{versions: l.Versions, validAt: p.onOwnClock(l.Listed)}, nil
 	case !isList && len(l.Latest) > 0:
-		return &entry{answer: NewAnswer(l.Latest), heldCount: upstreamOnly, validAt: p.onOwnClock(l.LatestAt)}, nil
+		a, err := parseInfo(l.Latest)
+		return &entry{answer: a, heldCount: upstreamOnly, validAt: p.onOwnClock(l.LatestAt)}, err
 	}
 
 	last, ok := p.responses.last(ctx, p.op, mv)
@@ -75,9 +76,11 @@ func (p *pathCache) lookUp(ctx context.Context, path string) (*entry, error) {
 	case len(published) == 0:
 		return nil, artifact.NotExist("%s: no version is stored here", path)
 	case isList:
-		return &entry{versions: slices.DeleteFunc(published, module.IsPseudoVersion)}, nil
+		published = slices.DeleteFunc(published, module.IsPseudoVersion)
+		artifact.SortVersions(published)
+		return &entry{versions: published}, nil
 	}
-	return &entry{answer: p.InfoOf(ctx, p.LatestOf(ctx, path, published))}, nil
+	return p.storedLatest(ctx, path, published, 0)
 }
 
 // fromHeld builds a list or @latest from the held versions. Without any, it returns "not found".
@@ -91,7 +94,7 @@ func (p *pathCache) fromHeld(ctx context.Context, path string) (*entry, error) {
 	case p.op == artifact.OpList:
 		return &entry{}, nil // merge adds the versions
 	}
-	return &entry{answer: p.InfoOf(ctx, p.LatestOf(ctx, path, held)), heldCount: len(held)}, nil
+	return p.storedLatest(ctx, path, held, len(held))
 }
 
 // asLast returns a merged entry with its rule.
@@ -109,8 +112,10 @@ func (p *pathCache) asLast(ctx context.Context, path string, e *entry) lastRespo
 // lookUpInfo returns the last response for a version or a query.
 func (r *Resolver) lookUpInfo(ctx context.Context, mv module.Version, failure error) lastResponse {
 	f := r.faultOf(mv.Path, failure)
-	man, _ := r.Manifest(ctx, r.resolveLocally(ctx, mv)) // empty after an error
+	man, err := r.Manifest(ctx, r.resolveLocally(ctx, mv))
 	switch {
+	case err != nil: // the client gets the source's failure
+		return noLastResponse
 	case man.Module == mv && !man.Info.IsZero(): // the info is damaged, and no other may replace it
 		return noLastResponse
 	case man.IsHeld():
@@ -176,7 +181,7 @@ func (s *responses) lastQuery(ctx context.Context, mv module.Version) *Answer {
 	if !s.isStored(ctx, mv.Path, last.Body) {
 		return nil
 	}
-	return NewAnswer(last.Body).As(artifact.Repeated)
+	return newInfo(infoIn(last.Body), last.Body).As(artifact.Repeated)
 }
 
 // resolveStored is like [Catalog.resolveLocally], but also knows the last version of a branch.
@@ -201,16 +206,4 @@ func (r *Resolver) repeatNotFound(mv module.Version, last artifact.Response) err
 		return &CacheableError{err}
 	}
 	return fmt.Errorf("%w; %w", err, artifact.ErrStaleNotFound)
-}
-
-// WithGoMod returns the versions of a module whose go.mod is stored. They also have an info in an
-// outage; see [Resolver.lookUpInfo]. After an error of the catalog, versions may be missing.
-func (c Catalog) WithGoMod(ctx context.Context, path string) (versions []string) {
-	published, _ := c.Index.Versions(ctx, path)
-	for _, v := range published {
-		if man, err := c.Manifest(ctx, module.Version{Path: path, Version: v}); err == nil && !man.Mod.IsZero() {
-			versions = append(versions, v)
-		}
-	}
-	return versions
 }

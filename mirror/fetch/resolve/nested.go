@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
-	"strings"
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/artifact/modfacts"
@@ -61,35 +59,4 @@ func (r *Resolver) applyPlace(ctx context.Context, req artifact.Request, got res
 	}
 	got.last = lastResponse{rule: forGitList, notFound: fmt.Errorf("%w; %w", notFound, artifact.ErrStaleNotFound)}
 	return got
-}
-
-// WithoutFormerVersions removes the versions that git does not list, if the path is a package of its
-// parent module. Call it after [Resolver.Latest], which updates that fact.
-func (r *Resolver) WithoutFormerVersions(ctx context.Context, path string, list *Answer) (*Answer, error) {
-	facts, err := r.Facts.Of(ctx, path)
-	if facts.Place == modfacts.Module {
-		return list, err
-	}
-
-	var tags []string
-	if !r.Source(path).CanBeAsked { // its cached lists have only held versions
-		l, err := r.Listing(ctx, path)
-		if err != nil {
-			return nil, err
-		}
-		tags = l.Versions
-	} else if e := r.list.previous(ctx, path); e != nil {
-		tags = e.versions
-	}
-	kept := slices.DeleteFunc(strings.Fields(string(list.Body)), func(v string) bool { return !slices.Contains(tags, v) })
-	return NewAnswer(artifact.FormatList(kept)).As(list.Staleness), nil
-}
-
-// WithNotes adds the [artifact.ListNotes] to a list.
-func (r *Resolver) WithNotes(ctx context.Context, path string, list *Answer) (*Answer, error) {
-	facts, err := r.Facts.Of(ctx, path)
-	if !facts.HasNotes {
-		return list, err
-	}
-	return NewAnswer(slices.Concat(list.Body, []byte(facts.Notes().String()))).As(list.Staleness), nil
 }

@@ -68,10 +68,13 @@ func (n *noModules) queue(mv module.Version) {
 func (n *noModules) work() {
 	for mv, ok := n.next(); ok; mv, ok = n.next() {
 		// Go through Flights, so that no work starts after the mirror is closed.
-		_ = n.config.Flights.Run("", n.config.ListBudget, make(task.Semaphore, 1), func(ctx context.Context) error {
+		err := n.config.Flights.Run("", n.config.ListBudget, make(task.Semaphore, 1), func(ctx context.Context) error {
 			n.confirm(ctx, mv)
 			return nil
 		})
+		if err != nil {
+			n.config.Log.Debug("cannot confirm that there is no such module", "module", mv.Path, "err", err)
+		}
 	}
 }
 
@@ -96,7 +99,7 @@ func (n *noModules) confirm(ctx context.Context, mv module.Version) {
 	}
 
 	// The 404 may have applied to one version only, so check that the list is missing too.
-	if _, _, err := n.List(ctx, mv.Path, AllowNetwork); !artifact.IsDefinitelyAbsent(err) {
+	if _, err := n.List(ctx, mv.Path, AllowNetwork); !artifact.IsDefinitelyAbsent(err) {
 		return
 	}
 

@@ -26,68 +26,91 @@ type result struct {
 // requester starts or joins a request to a source, for a client that has been waiting since start.
 type requester func(ctx context.Context, start time.Time, p health.Patience) result
 
-// Filter adapts an answer for a client that has been waiting since start. If it also returns a
-// transient error, the client gets that answer only when the retry window ends.
-type Filter func(ctx context.Context, a *Answer, start time.Time) (*Answer, error)
+// Wait is the one loop in which lists and queries wait. It carries out the verdicts of [decide].
+type Wait struct {
+	resolver *Resolver
+	req      artifact.Request
+	request  requester // nil for a list or @latest
 
-// await is the one loop in which lists and queries wait. It carries out the verdicts of [decide].
-func (r *Resolver) await(ctx context.Context, req artifact.Request, request requester, filter Filter) (got result) {
+	situation situation
+	lacksTime bool // the caller's deadline is earlier than the end of the retry window
+	verdict   verdict
+	since     time.Time
+	got       result
+}
+
+// NewWait returns the wait for a list or @latest.
+func (r *Resolver) NewWait(ctx context.Context, req artifact.Request) *Wait {
 	left, isLimited := stall.TimeLeft(ctx)
-	lacksTime := isLimited && left < r.config.Retry.Window
-	s := situation{windowOver: lacksTime || !r.Source(req.Module.Path).CanBeAsked}
+	w := &Wait{resolver: r, req: req, lacksTime: isLimited && left < r.config.Retry.Window}
+	w.situation.windowOver = w.lacksTime || !r.Source(req.Module.Path).CanBeAsked
+	return w
+}
 
-	var v verdict
-	var since time.Time // when the client began to wait for the source
-
-	_ = r.config.Retry.Do(ctx, func(ctx context.Context) error { // got has the error
-		start := time.Now()
-		if v != tryAgain { // a wait for the filter's obstacle does not count against the source
-			since = start
+// Run returns when the client has a [Wait.Result]. Unless use is nil, Run calls it with each such
+// result. If use returns a transient error, the source is asked again within the same retry window.
+func (w *Wait) Run(ctx context.Context, use func(context.Context) (obstacle error)) {
+	conclude := func(ctx context.Context) error {
+		if w.verdict == serveLast {
+			w.resolver.noteRepeated(w.req, w.got)
+			w.got.answer, w.got.outcome, w.got.err = w.got.last.answer, artifact.OutcomeStale, w.got.last.notFound
 		}
-
-		for v = waitLonger; v == waitLonger; s.waited = s.wait {
-			if s.waited == health.WholeWindow {
-				start = time.Now()
-			}
-			got = request(ctx, start, s.waited)
-			s.fault, s.running, s.rule = r.faultOf(req.Module.Path, got.err), flight.IsWaitError(got.err), got.last.rule
-			if lacksTime && s.wait != health.ToTheEnd { // the caller needs time to use the last response
-				s.wait = min(s.wait, health.WhileUp)
-			}
-			v = decide(s)
+		if use == nil {
+			return nil
 		}
+		return use(ctx)
+	}
 
-		if v == tryAgain {
-			return r.markForRetry(req.Module, got, since)
+	err := w.resolver.config.Retry.Do(ctx, func(ctx context.Context) error {
+		if w.ask(ctx); w.verdict == tryAgain {
+			return w.resolver.markForRetry(w.req.Module, w.got, w.since)
 		}
-		s.waited = health.Briefly
-		return r.conclude(ctx, req, &got, v, filter, since)
+		w.situation.waited = health.Briefly
+		return conclude(ctx)
 	})
 
-	if v == tryAgain {
-		s.windowOver = true
-		_ = r.conclude(ctx, req, &got, decide(s), filter, since) // no time is left for the filter
+	if w.verdict == tryAgain {
+		w.situation.windowOver = true
+		w.verdict = decide(w.situation)
+		err = conclude(ctx)
 	}
-	return got
+	if err != nil {
+		w.resolver.config.Log.Debug("a client has waited for the whole retry window", "module", w.req.Module.Path, "err", err)
+	}
 }
 
-// conclude turns a result into the client's response. It returns the error of the filter, if any.
-func (r *Resolver) conclude(ctx context.Context, req artifact.Request, got *result, v verdict, filter Filter,
-	start time.Time) (obstacle error) {
-	if v == serveLast {
-		r.noteRepeated(req, *got)
-		got.answer, got.outcome, got.err = got.last.answer, artifact.OutcomeStale, got.last.notFound
-	}
-	if got.err != nil || filter == nil {
-		return nil
+// ask makes one attempt, and waits for it as long as the verdicts say.
+func (w *Wait) ask(ctx context.Context) {
+	r, s, start := w.resolver, &w.situation, time.Now()
+	if w.verdict != tryAgain { // a wait for the caller's obstacle does not count against the source
+		w.since = start
 	}
 
-	got.answer, obstacle = filter(ctx, got.answer, start)
-	if got.answer.Staleness == artifact.Reduced {
-		got.outcome = artifact.OutcomeStale
+	for w.verdict = waitLonger; w.verdict == waitLonger; s.waited = s.wait {
+		if s.waited == health.WholeWindow {
+			start = time.Now()
+		}
+		if w.request != nil {
+			w.got = w.request(ctx, start, s.waited)
+		} else {
+			w.got = r.applyPlace(ctx, w.req, r.cacheOf(w.req.Op).request(ctx, w.req, start, s.waited))
+		}
+
+		s.fault, s.running, s.rule = r.faultOf(w.req.Module.Path, w.got.err), flight.IsWaitError(w.got.err), w.got.last.rule
+		if w.lacksTime && s.wait != health.ToTheEnd { // the caller needs time to use the last response
+			s.wait = min(s.wait, health.WhileUp)
+		}
+		w.verdict = decide(*s)
 	}
-	return obstacle
 }
+
+// Result returns the source's response, its last one, or the failure.
+func (w *Wait) Result() (*Answer, artifact.Outcome, error) {
+	return w.got.answer, w.got.outcome, w.got.err
+}
+
+// Since returns when the client began to wait for the source.
+func (w *Wait) Since() time.Time { return w.since }
 
 // noteRepeated records that a client gets the last response in place of a failure.
 func (r *Resolver) noteRepeated(req artifact.Request, got result) {
@@ -159,21 +182,16 @@ func (r *Resolver) markForRetry(mv module.Version, got result, start time.Time) 
 	return r.Health.MarkOutage(path, retry.MarkSince(err, start.Add(r.config.StaleWait-r.config.Retry.Window)))
 }
 
-// IsAvailable reports whether new versions of a module can be fetched. Call it after List or Latest
-// has answered req. If that answer was stale, staleSince is when the client began to wait for it,
-// and otherwise zero. fetch must download an artifact of a version that is not held.
-func (r *Resolver) IsAvailable(ctx context.Context, req artifact.Request, staleSince time.Time,
-	fetch func(context.Context, artifact.Kind) error) bool {
-	path := req.Module.Path
-	if !staleSince.IsZero() {
-		e, err := r.cacheOf(req.Op).lastRefresh(ctx, req.Question(), staleSince)
-		if err != nil || e.failure != nil && !e.paused {
-			return false
-		}
-		if e.paused { // one failure proves nothing, and its Retry-After forbids a second attempt
-			r.Health.Suspect(path)
-		}
+// IsRefreshed waits for the refresh that began when a client got a stale list or @latest, and reports
+// whether the source has responded. The client has been waiting since start.
+func (r *Resolver) IsRefreshed(ctx context.Context, req artifact.Request, start time.Time) bool {
+	e, err := r.cacheOf(req.Op).lastRefresh(ctx, req.Question(), start)
+	if err != nil {
+		return false
 	}
 
-	return r.Health.CanDownload(ctx, path, fetch)
+	if e.paused { // one failure proves nothing, and its Retry-After forbids a second attempt
+		r.Health.Suspect(req.Module.Path)
+	}
+	return e.failure == nil || e.paused
 }

@@ -3,8 +3,7 @@ package resolve
 import (
 	"context"
 	"errors"
-	"hash/fnv"
-	"io"
+	"hash/maphash"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -91,12 +90,8 @@ func (e *entry) isYounger(age time.Duration) bool {
 
 // cost returns the approximate memory use of e, in bytes.
 func (e *entry) cost() int64 {
-	const structSize, stringSize = 128, 16
-	n := structSize + e.answer.cost() + int64(cap(e.versions))*stringSize
-	for _, v := range e.versions {
-		n += int64(len(v)+7) &^ 7 // allocations are multiples of 8 bytes
-	}
-	return n
+	const structSize = 128
+	return structSize + e.answer.Cost() // it shares the versions
 }
 
 func newPathCache(r *Resolver, op artifact.Op, name string) *pathCache {
@@ -125,15 +120,15 @@ func (p *pathCache) epoch(path string) *atomic.Uint64 { return &p.epochs[shard(p
 func (p *pathCache) key(path string) string { return p.name + " " + path }
 
 func shard(path string, n int) int {
-	h := fnv.New32a()
-	_, _ = io.WriteString(h, path) // never fails
-	return int(h.Sum32() % uint32(n))
+	return int(maphash.String(shardSeed, path) % uint64(n))
 }
+
+var shardSeed = maphash.MakeSeed()
 
 // cached returns the result for a client, unless it must wait for a refresh; see [pathCache].
 func (p *pathCache) cached(ctx context.Context, path string, cachedOnly bool) (_ result, ok bool) {
 	if p.Source(path).IsCatalog {
-		a, err := p.fromUploads(ctx, p.op, path, cachedOnly)
+		a, err := p.fromUploads(ctx, path, cachedOnly)
 		return result{answer: a, outcome: artifact.OutcomeHit, err: err}, true
 	}
 
@@ -226,7 +221,7 @@ func (p *pathCache) install(ctx context.Context, path string, e *entry, epoch, p
 func (p *pathCache) put(path string, e *entry) {
 	if e.notFoundErr != nil {
 		p.memory.Delete(path)
-		_ = p.NoteAbsent(p.key(path), path, e.notFoundErr) // e has the error for the client
+		p.cacheAbsence(p.key(path), path, e.notFoundErr)
 		return
 	}
 

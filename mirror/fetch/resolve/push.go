@@ -38,7 +38,9 @@ func (r *Resolver) Pushed(ctx context.Context, root string) {
 	if r.config.Peers != nil {
 		// First notify the node that keeps the clone of the repository. If that fails, its cached
 		// answers simply expire as usual.
-		_, _, _ = r.config.Peers.Ask(ctx, artifact.OpList, root, pushQuery)
+		if _, _, err := r.config.Peers.Ask(ctx, artifact.OpList, root, pushQuery); err != nil {
+			r.config.Log.Debug("cannot tell the owner of a repository of a push", "module", root, "err", err)
+		}
 	}
 	r.forgetRepository(ctx, root)
 }
@@ -47,8 +49,8 @@ func (r *Resolver) Pushed(ctx context.Context, root string) {
 // refreshes those that were still fresh. Peers may have cached them too, and learn of the change
 // when the refresh updates the catalog.
 func (r *Resolver) forgetRepository(ctx context.Context, root string) {
-	if cached, ok := r.config.Upstream.(interface{ Pushed(root string) }); ok {
-		cached.Pushed(root)
+	if r.config.ExpireRefs != nil {
+		r.config.ExpireRefs(root)
 	}
 
 	root = names.Canonical(root)
@@ -86,7 +88,9 @@ func (r *Resolver) forgetRepository(ctx context.Context, root string) {
 			g.Go(refresh)
 		}
 	}
-	_ = g.Wait() // a failed refresh is repeated on the next request
+	if err := g.Wait(); err != nil { // the next request repeats the refresh
+		r.config.Log.Debug("cannot refresh a list after a push", "module", root, "err", err)
+	}
 }
 
 // expire marks the cached answer for path as stale, so that it is served only if it cannot be

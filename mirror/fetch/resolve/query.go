@@ -79,8 +79,8 @@ func (r *Resolver) noteQuery(ctx context.Context, asked question, e *entry, err 
 
 	// Another mirror's last response has an unknown age. It can show a move, but confirms nothing.
 	if e.staleness.IsFromOutage() && isBranch(mv, response.Body) {
-		known, _ := artifact.ParseInfo(last.Body) // there may be none
-		got, _ := artifact.ParseInfo(response.Body)
+		known := infoIn(last.Body)
+		got := infoIn(response.Body)
 		if semver.Compare(got.Version, known.Version) < 0 {
 			return artifact.MayHaveMoved(fmt.Errorf("%s: the upstream has only an outdated commit of this branch: %w",
 				mv, artifact.ErrUnavailable))

@@ -50,7 +50,7 @@ func leaveSlotAfter(ctx context.Context, d time.Duration) (stop func()) {
 func newEntry(op artifact.Op, reply artifact.Reply) *entry {
 	e := &entry{versions: reply.Versions, validAt: reply.AsOf, staleness: reply.Staleness}
 	if op != artifact.OpList {
-		e.answer, e.heldCount = NewAnswer(reply.Info.JSON()), upstreamOnly
+		e.answer, e.heldCount = NewInfo(reply.Info), upstreamOnly
 	}
 	return e
 }

@@ -148,7 +148,7 @@ func (s *responses) reconsider(path string) {
 // last returns the response to repeat for a request, and whether there is one.
 func (s *responses) last(ctx context.Context, op artifact.Op, mv module.Version) (artifact.Response, bool) {
 	q := s.questionOf(op, mv)
-	last, _ := s.Index.Response(ctx, q.id()) // after an error, the client gets the source's failure
+	last := s.committed(ctx, q)
 	if r, ok := s.recent.Get(q); ok && r.replaces(last) {
 		last = r.Response
 	}
@@ -161,6 +161,12 @@ func (s *responses) last(ctx context.Context, op artifact.Op, mv module.Version)
 		return artifact.Response{}, false
 	}
 	return last, !last.At.IsZero()
+}
+
+// committed returns the response in the catalog, or the zero value.
+func (s *responses) committed(ctx context.Context, q question) artifact.Response {
+	stored, _ := s.Index.Response(ctx, q.id()) // after an error, a client gets the source's failure
+	return stored
 }
 
 // replaces reports whether a response in memory takes precedence over the one in the catalog.
@@ -262,13 +268,16 @@ func (s *responses) needsCommit(ctx context.Context, q question, r recentRespons
 		return r.Needed // the publication of its version queues it again
 	}
 
-	hasRoom, _ := s.Index.HasSpareRoom(ctx, r.ID) // false after an error
-	return hasRoom || r.Needed || r.requestedAgain
+	if r.Needed || r.requestedAgain {
+		return true
+	}
+	hasRoom, err := s.Index.HasSpareRoom(ctx, r.ID)
+	return err == nil && hasRoom
 }
 
 // settle updates the memory of a response after its batch has ended with batchErr.
 func (s *responses) settle(ctx context.Context, q question, batchErr error) {
-	stored, _ := s.Index.Response(ctx, q.id())
+	stored := s.committed(ctx, q)
 	isCovered := s.noModules.covers(ctx, q.module) && len(stored.Body) == 0
 
 	s.mu.Lock()

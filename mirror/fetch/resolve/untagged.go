@@ -147,9 +147,9 @@ func (p *pathCache) fromUntagged(ctx context.Context, path string) (*entry, erro
 		return nil, err
 	}
 	if !p.Source(path).CanBeAsked && p.isStored(ctx, path, l.Latest) {
-		return &entry{answer: NewAnswer(l.Latest)}, nil
+		return &entry{answer: newInfo(infoIn(l.Latest), l.Latest)}, nil
 	}
-	return &entry{answer: p.InfoOf(ctx, p.LatestOf(ctx, path, untagged))}, nil
+	return p.storedLatest(ctx, path, untagged, 0)
 }
 
 // mayCorrectTag reports whether mv is a new, lower tag for the commit of the highest listed version.

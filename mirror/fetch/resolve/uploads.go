@@ -3,12 +3,11 @@ package resolve
 import (
 	"context"
 	"fmt"
-	"slices"
 
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/artifact/modquery"
+	"modmirror/mirror/fetch/choose"
 )
 
 // uploads answers for uploaded modules, whose source is the catalog. Its answers are never cached, so
@@ -20,7 +19,8 @@ type uploads struct {
 }
 
 // fromUploads answers a list or @latest request.
-func (u *uploads) fromUploads(ctx context.Context, op artifact.Op, path string, cachedOnly bool) (*Answer, error) {
+func (p *pathCache) fromUploads(ctx context.Context, path string, cachedOnly bool) (*Answer, error) {
+	u := p.uploads
 	published, err := u.catalog.Index.Versions(ctx, path)
 	if err == nil && len(published) == 0 && !cachedOnly {
 		if err := u.CatchUp(ctx, module.Version{Path: path}); err != nil {
@@ -35,22 +35,14 @@ func (u *uploads) fromUploads(ctx context.Context, op artifact.Op, path string, 
 		return nil, artifact.NotExist("%s: no version has been published", path)
 	}
 
-	held, err := u.catalog.Held(ctx, path, nil)
+	if p.op == artifact.OpList {
+		return NewList(choose.Reply{}, nil), nil // package choose takes the versions from the catalog
+	}
+	mv, err := p.LatestOf(ctx, path, published)
 	if err != nil {
 		return nil, err
 	}
-	newest := modquery.Newest(path, published)
-	held = u.catalog.UnretractedBy(ctx, newest, held) // the retractions of a removed version still count
-
-	if op == artifact.OpList {
-		held = slices.DeleteFunc(held, module.IsPseudoVersion)
-		artifact.SortVersions(held)
-		return NewAnswer(artifact.FormatList(slices.Compact(held))), nil
-	}
-	if len(held) > 0 {
-		newest = u.catalog.LatestOf(ctx, path, held)
-	}
-	return u.catalog.InfoOf(ctx, newest), nil
+	return p.InfoOf(ctx, mv), nil
 }
 
 // queryUploads resolves a version, or the commit of an uploaded pseudo-version.

@@ -49,6 +49,8 @@ type Traits struct {
 	ListsAllTags bool
 	// HasHead is true if @latest is the highest tag, and the newest commit needs a query for HEAD.
 	HasHead bool
+	// NamesRepository is true if @latest names the repository from which a list comes.
+	NamesRepository bool
 	// SendsPushes is true if a webhook can expire the cached responses.
 	SendsPushes bool
 }
@@ -108,7 +110,7 @@ func NewTable(c Config) *Table {
 
 	git := uploads
 	git.HasFacts, git.TagsCanChange, git.ListsAllTags = true, true, true
-	git.HasHead, git.SendsPushes, git.HasUnmarkedFaults = true, true, true
+	git.HasHead, git.NamesRepository, git.SendsPushes, git.HasUnmarkedFaults = true, true, true, true
 	if c.IsEdge { // it cannot see whether a clone is arriving, so it leaves it to its primary to give up
 		git.QueryBudget = max(c.FetchBudget, c.PrimaryWait)
 	}

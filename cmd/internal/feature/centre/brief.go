@@ -48,14 +48,19 @@ func (s *Server) brief(r *http.Request, path string, subpaths []string,
 // briefListing adds the module's version list and @latest to the briefing. It also records the
 // newest listed version if its go.mod is stored, because that file declares the retractions.
 func (s *Server) briefListing(r *http.Request, path string, b *edge.Briefing) error {
-	var listErr, latestErr error
-	b.List, listErr = s.config.Mirror.CachedAnswer(r, artifact.OpList, path)
-	b.Latest, latestErr = s.config.Mirror.CachedAnswer(r, artifact.OpLatest, path)
-	b.PackageCodes = modfacts.PlaceOf(latestErr).Codes()
+	var listed []string
+	list, listErr := s.config.Mirror.CachedAnswer(r, artifact.OpList, path)
+	if listErr == nil {
+		b.List, listed = list.Body, list.Versions
+	}
 
-	listed := artifact.ParseList(b.List, path)
-	if latest, err := artifact.ParseInfo(b.Latest); err == nil && len(listed) == 0 && len(b.Retracted) > 0 {
-		listed = []string{latest.Version} // "go install" of a version without a tag reads this go.mod
+	latest, latestErr := s.config.Mirror.CachedAnswer(r, artifact.OpLatest, path)
+	b.PackageCodes = modfacts.PlaceOf(latestErr).Codes()
+	if latestErr == nil {
+		b.Latest = latest.Body
+	}
+	if latestErr == nil && len(listed) == 0 && len(b.Retracted) > 0 {
+		listed = []string{latest.Latest} // "go install" of a version without a tag reads this go.mod
 	}
 
 	if len(listed) > 0 {

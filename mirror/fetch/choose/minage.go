@@ -1,18 +1,9 @@
-package offer
+package choose
 
-import (
-	"cmp"
-	"context"
-	"errors"
-	"sync"
+import "golang.org/x/mod/semver"
 
-	"golang.org/x/mod/semver"
-
-	"modmirror/mirror/guard"
-)
-
-// eagerAgeLookups is how many of a list's newest versions have their age looked up in advance.
-const eagerAgeLookups = 8
+// EagerLookups is how many of a list's newest versions are looked up together.
+const EagerLookups = 8
 
 // findTooYoung returns the set of versions to hide because they have not reached the minimum age.
 // The input must be sorted with the most preferred version first.
@@ -22,12 +13,12 @@ const eagerAgeLookups = 8
 // goes from the newest version down to the first allowed one. It does so in each major version, and
 // in each minor version that has a stored zip. Any other version that is too young stays in the
 // list, and is refused when it is requested.
-func (c *choice) findTooYoung(ctx context.Context, versions []string) map[string]bool {
+func (j *judge) findTooYoung(versions []string) map[string]bool {
 	// The keys of these two sets are series of versions, such as "v1" or "v1.2".
 	hasAllowed := map[string]bool{} // the search has found an allowed version in the series
 	hasStored := map[string]bool{}  // a zip of the minor series is stored
-	for _, v := range c.stored {
-		hasStored[semver.MajorMinor(c.release(v))] = true
+	for _, v := range j.held {
+		hasStored[semver.MajorMinor(j.release(v))] = true
 	}
 
 	young := map[string]bool{}
@@ -37,24 +28,33 @@ func (c *choice) findTooYoung(ctx context.Context, versions []string) map[string
 		highestAllowed string
 		releasesSeen   int
 	)
-	for _, v := range versions {
+	for i, v := range versions {
+		if j.isBlocked() {
+			return nil
+		}
+
 		// Decide once per release, because a Go toolchain release has one module version per
 		// platform, and these are allowed or refused together.
-		if release := c.release(v); release != lastRelease {
+		if release := j.release(v); release != lastRelease {
 			major, minor := semver.Major(release), semver.MajorMinor(release)
 			isHighest := semver.Compare(release, highestAllowed) > 0
 			isPatchCandidate := hasStored[minor] && !hasAllowed[minor]
 			mayBePicked := !hasAllowed[major] || isPatchCandidate || isHighest
-			isRecent := releasesSeen < eagerAgeLookups
+			isRecent := releasesSeen < EagerLookups
 			isToolchain := release != v
+
+			// Each need costs a call of Choose, so the checks come in batches that grow with the search.
+			if _, isChecked := j.rules.Checks[v]; !isChecked && (mayBePicked || isRecent) {
+				j.requireChecks(versions[i:min(len(versions), 4*i+EagerLookups)])
+			}
 
 			// lookUpAges skips toolchains, so the recent ones still need their lookup.
 			if mayBePicked || isRecent && isToolchain {
-				hidden = c.checkVersion(ctx, v) != nil
+				hidden = j.checkWithAge(v).Err != nil
 			} else {
 				// The go command will not pick this version, so do not look up its age. A failed
 				// lookup for an older tag must not make the whole list fail.
-				hidden = isRecent && guard.IsRefusal(c.checkLocally(ctx, v))
+				hidden = isRecent && j.check(v).IsRefusal
 			}
 
 			if !hidden {
@@ -73,33 +73,35 @@ func (c *choice) findTooYoung(ctx context.Context, versions []string) map[string
 	}
 
 	// The minimum age does not apply to a version whose zip is already stored.
-	for _, v := range c.stored {
+	for _, v := range j.held {
 		delete(young, v)
 	}
 	return young
 }
 
-// lookUpAges looks up the ages of the versions concurrently, so that the guard has them cached. It
-// ignores errors, because checkVersion encounters and reports them later.
-func (c *choice) lookUpAges(ctx context.Context, versions []string) {
-	var g sync.WaitGroup
-	for _, v := range versions {
-		if !c.cachedOnly && c.release(v) == v && errors.Is(c.checkLocally(ctx, v), guard.ErrAgeUnknown) {
-			g.Go(func() { _ = c.checkWithLookup(c.lookupCtx, v) })
-		}
+// lookUpAges has the ages of the newest versions looked up together. The input must be sorted newest
+// first. A failure counts only when [judge.checkWithAge] meets it again.
+func (j *judge) lookUpAges(versions []string) {
+	versions = versions[:min(len(versions), EagerLookups)]
+	j.requireChecks(versions)
+	if j.cachedOnly {
+		return
 	}
-	g.Wait()
+
+	unknown := filter(versions, func(v string) bool { return j.release(v) == v && j.check(v).LacksAge })
+	requireAll(j.chooser, j.rules.TriedAges, unknown, j.lookup(NeedAges))
 }
 
-// checkVersion returns nil if a version may be offered. If the decision needs the version's age, it
-// looks the age up, unless the request is cached-only or an earlier lookup has failed.
-func (c *choice) checkVersion(ctx context.Context, version string) error {
-	err := c.checkLocally(ctx, version)
-	if errors.Is(err, guard.ErrAgeUnknown) && !c.cachedOnly && c.lookupErr == nil {
-		err = c.checkWithLookup(c.lookupCtx, version)
+// checkWithAge returns the verdict on a version. If that needs the version's age, it has the age looked
+// up, unless an earlier lookup has failed.
+func (j *judge) checkWithAge(version string) Verdict {
+	verdict := j.check(version)
+	if verdict.LacksAge && !j.cachedOnly && j.lookupErr == nil {
+		verdict = partOf(j.chooser, j.rules.Lookups, version, j.lookup(NeedLookup))
 	}
-	if err != nil && !guard.IsRefusal(err) && !errors.Is(err, guard.ErrAgeUnknown) {
-		c.lookupErr = cmp.Or(c.lookupErr, err)
+
+	if !verdict.IsRefusal && !verdict.LacksAge {
+		j.noteLookup(verdict.Err)
 	}
-	return err
+	return verdict
 }

@@ -1,0 +1,78 @@
+package choose
+
+import (
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/artifact/modfacts"
+)
+
+// takeExisting begins a list.
+func (c *chooser) takeExisting() {
+	c.offer.Versions = c.existing(part(c, c.List, Need{Kind: NeedList}))
+}
+
+// takeCandidates begins a list with the versions that the caller has named.
+func (c *chooser) takeCandidates() { c.offer.Versions = c.Candidates }
+
+// existing returns the sorted versions that the source lists, and the held ones whose tag is not gone.
+// It has no pseudo-version, because the go command would request the info of the newest one.
+func (c *chooser) existing(list Reply) []string {
+	if list.IsAbsent {
+		return nil
+	}
+	if c.Source.IsCatalog {
+		return union(filter(c.uploads(), func(v string) bool { return !module.IsPseudoVersion(v) }))
+	}
+	if len(list.Unlisted) == 0 || c.Source.CanBeAsked && len(c.facts().Untagged) == 0 {
+		return list.Versions
+	}
+
+	held := c.tagged(list.Unlisted)
+	if !c.Source.CanBeAsked { // the version that has the retractions may be missing here
+		held = c.unretracted(held)
+	}
+	if c.isBlocked() {
+		return nil
+	}
+	return union(list.Listed, held)
+}
+
+// uploads returns the held versions of an uploaded module. The retractions of a removed version still
+// count.
+func (c *chooser) uploads() []string {
+	return c.unretractedBy(c.newest(c.set(Published)), c.set(Held))
+}
+
+// tagged omits the versions whose git tag is gone.
+func (c *chooser) tagged(versions []string) []string {
+	facts := c.facts()
+	if len(facts.Untagged) == 0 {
+		return versions
+	}
+	return c.omit(versions, Untagged, facts.IsUntagged)
+}
+
+// omitFormer omits the versions that git does not list, if the path has become a package of its parent
+// module. They would hide that package. The check of the access has just renewed that fact.
+func (c *chooser) omitFormer() {
+	if c.facts().Place == modfacts.Module {
+		return
+	}
+
+	tags := c.List.Listed
+	if !c.Source.CanBeAsked { // its list has only held versions
+		tags = c.set(LastListed)
+	}
+	isTag := setOf(tags)
+	c.offer.Versions = c.omit(c.offer.Versions, NowAPackage, func(v string) bool { return !isTag[v] })
+}
+
+// addNotes passes the facts on to another mirror, which lists its own stored versions too.
+func (c *chooser) addNotes() {
+	if !c.Client.WantsNotes {
+		return
+	}
+	if facts := c.facts(); facts.HasNotes {
+		c.offer.Notes = new(facts.Notes())
+	}
+}

@@ -1,0 +1,88 @@
+package choose
+
+import (
+	"slices"
+
+	"golang.org/x/mod/semver"
+
+	"modmirror/mirror/artifact/gomod"
+	"modmirror/mirror/artifact/modquery"
+)
+
+// The go command reads retractions only from the go.mod of the newest listed version
+// (go.dev/ref/mod#go-mod-file-retract). If a list omits that version, the mirror must apply its
+// retractions itself.
+
+// unretracted is [chooser.unretractedBy] for the newest version in the source's last list.
+func (c *chooser) unretracted(versions []string) []string {
+	if len(versions) == 0 {
+		return versions
+	}
+
+	listed := c.set(LastListed)
+	if len(listed) == 0 {
+		return versions
+	}
+	return c.unretractedBy(modquery.Retracting(c.Path, listed).Version, versions)
+}
+
+// unretractedBy omits the stored versions that the stored go.mod of newest retracts, unless none would
+// remain. If newest retracts itself, it is added instead. The go command then reads its retractions,
+// but does not select it.
+func (c *chooser) unretractedBy(newest string, versions []string) []string {
+	if newest == "" {
+		return versions
+	}
+
+	stored := c.stored(newest)
+	if stored.IsHeld && slices.Contains(versions, newest) {
+		return versions // the go command reads that go.mod itself
+	}
+
+	isRetracted := stored.GoMod.Retract.Contains
+	if isRetracted(newest) {
+		return append(slices.Clip(versions), newest)
+	}
+	if !slices.ContainsFunc(versions, func(v string) bool { return !isRetracted(v) }) {
+		return versions
+	}
+	return c.omit(versions, Retracted, isRetracted)
+}
+
+// hiddenRetractions returns the retractions of the newest version, if the rules hide that version.
+func (j *judge) hiddenRetractions(versions []string) gomod.Retractions {
+	// Neither +incompatible versions nor toolchains can declare retractions.
+	newest := j.newest(filter(versions, func(v string) bool { return semver.Build(v) == "" && j.release(v) == v }))
+	if newest == "" {
+		return nil
+	}
+
+	ruling := j.ruling(newest)
+	if ruling.CentreRetracts {
+		return nil
+	}
+	if !j.relicensed[newest] && !ruling.IsWaitingFix && j.checkWithAge(newest).Err == nil {
+		return nil
+	}
+
+	found := j.goMod(newest, j.lookupErr == nil)
+	j.noteLookup(found.Err)
+	return found.Retract
+}
+
+// goMod describes the go.mod of a version. A file that is missing, or that may not be fetched, retracts
+// nothing.
+func (j *judge) goMod(version string, mayFetch bool) GoMod {
+	mayFetch = mayFetch && !j.cachedOnly
+
+	found, ok := j.GoMods[version]
+	if !ok || mayFetch && !found.IsFinal {
+		need := j.lookup(NeedGoMod, version)
+		need.MayFetch = mayFetch
+		j.require(need)
+	}
+	if !mayFetch {
+		found.Err = nil
+	}
+	return found
+}
