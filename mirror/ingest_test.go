@@ -673,7 +673,7 @@ func TestChecksAreBounded(t *testing.T) {
 // forgetful is an Index that forgets each publication.
 type forgetful struct{ *fetchtest.MemIndex }
 
-func (x forgetful) Publish(_ context.Context, p artifact.Publication) (artifact.Manifest, error) {
+func (x forgetful) CommitVersion(_ context.Context, p artifact.Publication) (artifact.Manifest, error) {
 	return artifact.Manifest{Module: p.Manifest.Module, Record: p.Manifest.Record}, nil
 }
 

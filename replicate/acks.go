@@ -33,7 +33,7 @@ type ackChecker struct {
 }
 
 // withOwnAcks returns the publication's acks plus an ack from this node for each blob. The added
-// acks are valid because the caller of Publish must already have stored the blobs locally.
+// acks are valid because the caller of ProposeManifest must already have stored the blobs locally.
 func (c ackChecker) withOwnAcks(p artifact.Publication) []artifact.Ack {
 	acks := slices.Clone(p.Acks)
 	for _, ref := range catalog.BlobRefs(p.Manifest) {

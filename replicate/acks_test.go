@@ -53,7 +53,7 @@ func TestAcks(t *testing.T) {
 		} {
 			p.Acks = tt.acks
 			for _, n := range []*Node{lead, c.nodes[3]} { // a publishing replica has no vote, so its ack does not count
-				_, err := n.Publisher.Publish(t.Context(), p)
+				_, err := n.Publisher.ProposeManifest(t.Context(), p)
 				if !errors.Is(err, ErrTooFewAcks) || !errors.Is(err, artifact.ErrUnavailable) || n == lead && !strings.Contains(err.Error(), tt.want) {
 					t.Errorf("acks %s: %v, want ErrTooFewAcks and %q", tt.name, err, tt.want)
 				}
@@ -63,11 +63,11 @@ func TestAcks(t *testing.T) {
 			t.Errorf("%d leaves of what was refused", seq)
 		}
 		p.Acks = []artifact.Ack{one, replica}
-		if _, err := c.nodes[3].Publisher.Publish(t.Context(), p); !errors.Is(err, ErrTooFewAcks) {
+		if _, err := c.nodes[3].Publisher.ProposeManifest(t.Context(), p); !errors.Is(err, ErrTooFewAcks) {
 			t.Errorf("one voter and a nonvoter: %v", err)
 		}
 		p.Acks = []artifact.Ack{one, two}
-		if _, err := c.nodes[3].Publisher.Publish(t.Context(), p); err != nil {
+		if _, err := c.nodes[3].Publisher.ProposeManifest(t.Context(), p); err != nil {
 			t.Errorf("two voters: %v", err)
 		}
 		p.Acks = nil // a committed blob needs no acks
@@ -77,7 +77,7 @@ func TestAcks(t *testing.T) {
 		other := c.prepared(2)[1]
 		other.Acks = nil
 		other.Manifest.Zip = artifact.Ref{}
-		if _, err := c.nodes[3].Publisher.Publish(t.Context(), other); err != nil {
+		if _, err := c.nodes[3].Publisher.ProposeManifest(t.Context(), other); err != nil {
 			t.Errorf("a publication without a blob: %v", err)
 		}
 	})
@@ -138,11 +138,11 @@ func TestAckOfTheLifeBefore(t *testing.T) {
 		c.registered(i)
 		lead := c.leader()
 		p.Acks = old
-		if _, err := lead.Publisher.Publish(t.Context(), p); !errors.Is(err, ErrTooFewAcks) {
+		if _, err := lead.Publisher.ProposeManifest(t.Context(), p); !errors.Is(err, ErrTooFewAcks) {
 			t.Errorf("ack of the life before: %v", err)
 		}
 		p.Acks = c.nodes[i].Proposer.acks.withOwnAcks(artifact.Publication{Manifest: p.Manifest})
-		if _, err := lead.Publisher.Publish(t.Context(), p); err != nil {
+		if _, err := lead.Publisher.ProposeManifest(t.Context(), p); err != nil {
 			t.Errorf("ack of this life: %v", err)
 		}
 	})
@@ -192,10 +192,10 @@ func TestPublishBeforeRegistered(t *testing.T) {
 		}
 		p.Acks = c.leader().Proposer.acks.withOwnAcks(artifact.Publication{Manifest: p.Manifest})
 		done := make(chan error, 1)
-		go func() { _, err := n.Publisher.Publish(t.Context(), p); done <- err }()
+		go func() { _, err := n.Publisher.ProposeManifest(t.Context(), p); done <- err }()
 		c.host(i).partition(false)
 		if err := <-done; err != nil {
-			t.Errorf("Publish() = %v", err)
+			t.Errorf("ProposeManifest() = %v", err)
 		}
 		if err := n.Registration.Await(t.Context()); err != nil {
 			t.Errorf("AwaitRegistered() = %v", err)

@@ -85,7 +85,7 @@ func BenchmarkPublish(b *testing.B) {
 							done <- nil
 							return
 						}
-						if _, err := n.Publisher.Publish(b.Context(), db.Publication(ms[i], db.Size())); err != nil {
+						if _, err := n.Publisher.ProposeManifest(b.Context(), db.Publication(ms[i], db.Size())); err != nil {
 							done <- err
 							return
 						}

@@ -44,7 +44,7 @@ func TestChanges(t *testing.T) {
 		t.Error("changes of an empty catalog")
 	}
 	woken := n.Catalog.Wake()
-	if _, err := n.Publisher.Publish(t.Context(), half); err != nil {
+	if _, err := n.Publisher.ProposeManifest(t.Context(), half); err != nil {
 		t.Fatal(err)
 	}
 	<-woken
@@ -55,7 +55,7 @@ func TestChanges(t *testing.T) {
 	for i := range pageSize + 3 {
 		publish(t, n, db, fmt.Sprintf("example.org/n%d", i), "v1.0.0")
 	}
-	if _, err := n.Publisher.Publish(t.Context(), db.Publication(a, db.Size())); err != nil {
+	if _, err := n.Publisher.ProposeManifest(t.Context(), db.Publication(a, db.Size())); err != nil {
 		t.Fatal(err)
 	}
 	all := changesOf(t, n, 0)

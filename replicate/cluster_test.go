@@ -325,7 +325,7 @@ func (c *cluster) publishAt(i int, path, version string) (man artifact.Manifest)
 		p, err := c.advanced(n, m)
 		if err == nil {
 			p.Acks = c.acks(p)
-			man, err = n.Publisher.Publish(c.t.Context(), p)
+			man, err = n.Publisher.ProposeManifest(c.t.Context(), p)
 		}
 		if err != nil && !errors.Is(err, artifact.ErrUnavailable) && !errors.Is(err, artifact.ErrStale) {
 			c.t.Fatal(err)

@@ -57,7 +57,7 @@ func (f *fullLog) SetUint64(k []byte, v uint64) error {
 // saysFull checks an answer that a node gives while its disk is full.
 func saysFull(t *testing.T, n *Node, p artifact.Publication) {
 	t.Helper()
-	_, err := n.Publisher.Publish(t.Context(), p)
+	_, err := n.Publisher.ProposeManifest(t.Context(), p)
 	if !errors.Is(err, artifact.ErrUnavailable) || !strings.Contains(err.Error(), "no space on the disk of "+n.config.Dir) || strings.Contains(err.Error(), "fault") {
 		t.Errorf("Publish on a full disk: %v", err)
 	}
@@ -88,7 +88,7 @@ func TestFullLog(t *testing.T) {
 				t.Errorf("Manifest() on a full disk = %+v, %v", got, err)
 			}
 			f.full.Store(false)
-			poll.WaitFor(t, "recovery", func() bool { _, err := n.Publisher.Publish(t.Context(), p); return err == nil })
+			poll.WaitFor(t, "recovery", func() bool { _, err := n.Publisher.ProposeManifest(t.Context(), p); return err == nil })
 			if st, err := n.Status(t.Context()); err != nil || st.Fault != "" || st.Role != "leader" {
 				t.Errorf("Status() when there is room again = %+v, %v", st, err)
 			}
@@ -105,7 +105,7 @@ func TestFullLog(t *testing.T) {
 			t.Errorf("a full disk is reported as a fault: %v", <-faults)
 		}
 		n = openNode(t, Config{Dir: dir})
-		if _, err := n.Publisher.Publish(t.Context(), p); err != nil {
+		if _, err := n.Publisher.ProposeManifest(t.Context(), p); err != nil {
 			t.Error(err)
 		}
 		n.Close()
@@ -134,7 +134,7 @@ func TestFullCatalog(t *testing.T) {
 			saysFull(t, n, p)
 		}
 		full.Store(false)
-		poll.WaitFor(t, "recovery", func() bool { _, err := n.Publisher.Publish(t.Context(), p); return err == nil })
+		poll.WaitFor(t, "recovery", func() bool { _, err := n.Publisher.ProposeManifest(t.Context(), p); return err == nil })
 		full.Store(true)
 		if err := n.SumDBs.TrustDatabase(t.Context(), replicatetest.NewDatabase(t, "other.example.org").Key); !errors.Is(err, errFull) {
 			t.Errorf("TrustDatabase on a full disk = %v", err)
@@ -289,8 +289,8 @@ modmirror_replicate_fault 0
 		m := db.AddModule("example.com/b", "v1.0.0", "module example.com/b\n")
 		poll.WaitFor(t, "recovery", func() bool { st, _ := n.Status(t.Context()); return st.Role == "leader" && st.Fault == "" })
 		advance(t, n, db)
-		if _, err := n.Publisher.Publish(t.Context(), db.Publication(m, db.Size())); err != nil {
-			t.Errorf("Publish() when there is room = %v", err)
+		if _, err := n.Publisher.ProposeManifest(t.Context(), db.Publication(m, db.Size())); err != nil {
+			t.Errorf("ProposeManifest() when there is room = %v", err)
 		}
 		if len(faults) > 0 {
 			t.Errorf("a full disk is reported as a fault: %v", <-faults)

@@ -37,7 +37,7 @@ func TestRestart(t *testing.T) {
 	if err := n.Close(); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := n.Publisher.Publish(t.Context(), artifact.Publication{Manifest: want}); !errors.Is(err, artifact.ErrUnavailable) {
+	if _, err := n.Publisher.ProposeManifest(t.Context(), artifact.Publication{Manifest: want}); !errors.Is(err, artifact.ErrUnavailable) {
 		t.Errorf("Publish after Close: %v, want ErrUnavailable", err)
 	}
 	n = openNode(t, Config{Dir: dir})
@@ -319,7 +319,7 @@ func stopped(t *testing.T, n *Node, faults <-chan error, want artifact.Manifest,
 		t.Fatal("no fault is told")
 	}
 	for range 3 {
-		if _, err := n.Publisher.Publish(t.Context(), p); !errors.Is(err, artifact.ErrUnavailable) {
+		if _, err := n.Publisher.ProposeManifest(t.Context(), p); !errors.Is(err, artifact.ErrUnavailable) {
 			t.Errorf("Publish after a fault: %v, want ErrUnavailable", err)
 		}
 	}
@@ -348,7 +348,7 @@ func TestLogFault(t *testing.T) {
 		advance(t, n, db)
 		p := db.Publication(m, db.Size())
 		f.fail.Store(true)
-		if _, err := n.Publisher.Publish(t.Context(), p); !errors.Is(err, artifact.ErrUnavailable) {
+		if _, err := n.Publisher.ProposeManifest(t.Context(), p); !errors.Is(err, artifact.ErrUnavailable) {
 			t.Errorf("Publish on a failing disk: %v, want ErrUnavailable", err)
 		}
 		writes := f.writes.Load()
@@ -358,7 +358,7 @@ func TestLogFault(t *testing.T) {
 			t.Errorf("%d writes after the fault", f.writes.Load()-writes)
 		}
 		n = openNode(t, Config{Dir: dir})
-		if _, err := n.Publisher.Publish(t.Context(), p); err != nil {
+		if _, err := n.Publisher.ProposeManifest(t.Context(), p); err != nil {
 			t.Errorf("Publish after a restart: %v", err)
 		}
 	})
@@ -417,7 +417,7 @@ func TestHangingLog(t *testing.T) {
 		f.mu.Unlock()
 		f.fail.Store(true) // the result does not matter
 		time.AfterFunc(time.Second, func() { close(gate) })
-		if _, err := n.Publisher.Publish(t.Context(), p); !errors.Is(err, artifact.ErrUnavailable) {
+		if _, err := n.Publisher.ProposeManifest(t.Context(), p); !errors.Is(err, artifact.ErrUnavailable) {
 			t.Errorf("Publish on a hanging disk: %v, want ErrUnavailable", err)
 		}
 		stopped(t, n, faults, want, p)
@@ -449,7 +449,7 @@ func TestCatalogFault(t *testing.T) {
 		for _, m := range ms {
 			p := db.Publication(m, db.Size())
 			wg.Go(func() {
-				if _, err := n.Publisher.Publish(t.Context(), p); errors.Is(err, artifact.ErrUnavailable) {
+				if _, err := n.Publisher.ProposeManifest(t.Context(), p); errors.Is(err, artifact.ErrUnavailable) {
 					failed.Add(1)
 				} else if err != nil {
 					t.Error(err)
@@ -500,7 +500,7 @@ func TestCoalescing(t *testing.T) {
 	for range maxInFlight - 1 {
 		n.Proposer.queue.slots <- struct{}{}
 	}
-	go n.Publisher.Publish(t.Context(), db.Publication(ms[0], db.Size()))
+	go n.Publisher.ProposeManifest(t.Context(), db.Publication(ms[0], db.Size()))
 	poll.WaitFor(t, "an entry in flight", func() bool { f.mu.Lock(); defer f.mu.Unlock(); return len(f.sizes) == 1 })
 
 	go func() {
@@ -585,8 +585,8 @@ func TestContexts(t *testing.T) {
 	advance(t, n, db)
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if _, err := n.Publisher.Publish(ctx, db.Publication(m, 1)); !errors.Is(err, context.Canceled) {
-		t.Errorf("Publish(canceled) = %v", err)
+	if _, err := n.Publisher.ProposeManifest(ctx, db.Publication(m, 1)); !errors.Is(err, context.Canceled) {
+		t.Errorf("ProposeManifest(canceled) = %v", err)
 	}
 	if _, err := n.Catalog.Manifest(ctx, m.Version); !errors.Is(err, context.Canceled) {
 		t.Errorf("Manifest(canceled) = %v", err)
@@ -603,11 +603,11 @@ func TestContexts(t *testing.T) {
 			t.Error("the entry is not written")
 		}
 	}()
-	if _, err := n.Publisher.Publish(ctx, db.Publication(m, 1)); !errors.Is(err, context.Canceled) {
-		t.Errorf("Publish(on a slow disk) = %v, want context.Canceled", err)
+	if _, err := n.Publisher.ProposeManifest(ctx, db.Publication(m, 1)); !errors.Is(err, context.Canceled) {
+		t.Errorf("ProposeManifest(on a slow disk) = %v, want context.Canceled", err)
 	}
 	close(gate)
-	if _, err := n.Publisher.Publish(t.Context(), db.Publication(m, 1)); err != nil {
+	if _, err := n.Publisher.ProposeManifest(t.Context(), db.Publication(m, 1)); err != nil {
 		t.Errorf("Publish again = %v", err)
 	}
 	if _, err := Open(ctx, Config{Dir: t.TempDir(), Log: slog.New(slog.DiscardHandler)}); err == nil {

@@ -193,7 +193,7 @@ func TestLeaderAcceptsAckOfStartThatItHasNotApplied(t *testing.T) {
 		ahead, p := restartAheadOfLeader(t)
 
 		p.Acks = p.Acks[:1] // a quorum only together with the ack of the restarted node
-		if _, err := ahead.Publisher.Publish(t.Context(), p); err != nil {
+		if _, err := ahead.Publisher.ProposeManifest(t.Context(), p); err != nil {
 			t.Errorf("Publish: %v", err)
 		}
 	})

@@ -48,7 +48,7 @@ func TestLostInlineBytesHeal(t *testing.T) {
 	mod := db.AddModule("example.com/a", "v1.0.0", "module example.com/a\n")
 	advance(t, n, db)
 	p := db.Publication(mod, db.Size())
-	if _, err := n.Publisher.Publish(t.Context(), p); err != nil {
+	if _, err := n.Publisher.ProposeManifest(t.Context(), p); err != nil {
 		t.Fatal(err)
 	}
 	rows := func() string { // except for the catalog's index
@@ -79,11 +79,11 @@ func TestLostInlineBytesHeal(t *testing.T) {
 		}
 		other := p
 		other.Mod = []byte("module example.com/b\n")
-		if _, err := n.Publisher.Publish(t.Context(), other); err != nil && !errors.Is(err, artifact.ErrVerification) {
-			t.Errorf("%s: Publish(other bytes) = %v", name, err)
+		if _, err := n.Publisher.ProposeManifest(t.Context(), other); err != nil && !errors.Is(err, artifact.ErrVerification) {
+			t.Errorf("%s: ProposeManifest(other bytes) = %v", name, err)
 		}
-		if _, err := n.Publisher.Publish(t.Context(), p); err != nil {
-			t.Errorf("%s: Publish() = %v", name, err)
+		if _, err := n.Publisher.ProposeManifest(t.Context(), p); err != nil {
+			t.Errorf("%s: ProposeManifest() = %v", name, err)
 		}
 		if b, err := n.Catalog.Inline(t.Context(), d); err != nil || !bytes.Equal(b, p.Mod) {
 			t.Errorf("%s: Inline() = %q, %v", name, b, err)

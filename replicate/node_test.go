@@ -64,7 +64,7 @@ func publish(tb testing.TB, n *Node, db *replicatetest.Database, path, version s
 	tb.Helper()
 	m := db.AddModule(path, version, "module "+path+"\n")
 	advance(tb, n, db)
-	man, err := n.Publisher.Publish(tb.Context(), db.Publication(m, db.Size()))
+	man, err := n.Publisher.ProposeManifest(tb.Context(), db.Publication(m, db.Size()))
 	if err != nil {
 		tb.Fatal(err)
 	}
@@ -82,15 +82,15 @@ func TestPublishAndRead(t *testing.T) {
 
 	modOnly := p
 	modOnly.Info, modOnly.Manifest.Info, modOnly.Manifest.Zip = nil, artifact.Ref{}, artifact.Ref{}
-	man, err := n.Publisher.Publish(ctx, modOnly)
+	man, err := n.Publisher.ProposeManifest(ctx, modOnly)
 	if err != nil || man.Mod != p.Manifest.Mod || !man.Zip.IsZero() {
-		t.Fatalf("Publish(go.mod only) = %+v, %v", man, err)
+		t.Fatalf("ProposeManifest(go.mod only) = %+v, %v", man, err)
 	}
-	if man, err = n.Publisher.Publish(ctx, p); err != nil || man.Zip != p.Manifest.Zip || man.Info != p.Manifest.Info {
-		t.Fatalf("Publish(all) = %+v, %v", man, err)
+	if man, err = n.Publisher.ProposeManifest(ctx, p); err != nil || man.Zip != p.Manifest.Zip || man.Info != p.Manifest.Info {
+		t.Fatalf("ProposeManifest(all) = %+v, %v", man, err)
 	}
 	before, _ := n.Status(ctx)
-	if _, err = n.Publisher.Publish(ctx, p); err != nil {
+	if _, err = n.Publisher.ProposeManifest(ctx, p); err != nil {
 		t.Fatal(err)
 	}
 	if after, _ := n.Status(ctx); after.Applied != before.Applied || after.Seq != 2 || after.Manifests != 1 {
@@ -98,8 +98,8 @@ func TestPublishAndRead(t *testing.T) {
 	}
 	other := p
 	other.Manifest.Zip = artifact.RefOf([]byte("zipped by somebody else"))
-	if man, err = n.Publisher.Publish(ctx, other); err != nil || man.Zip != p.Manifest.Zip {
-		t.Errorf("Publish(other zip of the same sum) = %v, %v, want the first zip", man.Zip, err)
+	if man, err = n.Publisher.ProposeManifest(ctx, other); err != nil || man.Zip != p.Manifest.Zip {
+		t.Errorf("ProposeManifest(other zip of the same sum) = %v, %v, want the first zip", man.Zip, err)
 	}
 
 	if have, err := n.Catalog.Manifest(ctx, m.Version); err != nil || !sameParts(have, p.Manifest) {
@@ -221,7 +221,7 @@ func publishAll(tb testing.TB, n *Node, db *replicatetest.Database, ms []replica
 	errs := make(chan error)
 	for _, m := range ms {
 		p := db.Publication(m, db.Size())
-		go func() { _, err := n.Publisher.Publish(tb.Context(), p); errs <- err }()
+		go func() { _, err := n.Publisher.ProposeManifest(tb.Context(), p); errs <- err }()
 	}
 	for range ms {
 		if err := <-errs; err != nil {
@@ -263,7 +263,7 @@ func TestForkAtNode(t *testing.T) {
 		t.Errorf("Status() = %+v, want %s frozen", st, db.Name)
 	}
 	p := db.Publication(mod, 2)
-	if _, err := n.Publisher.Publish(ctx, p); !errors.Is(err, artifact.ErrUnavailable) {
+	if _, err := n.Publisher.ProposeManifest(ctx, p); !errors.Is(err, artifact.ErrUnavailable) {
 		t.Errorf("Publish while frozen = %v, want ErrUnavailable", err)
 	}
 	if err := n.SumDBs.CommitFork(ctx, f); err != nil {
@@ -272,7 +272,7 @@ func TestForkAtNode(t *testing.T) {
 	if err := n.SumDBs.AckFork(ctx, db.Name); err != nil {
 		t.Error(err)
 	}
-	if _, err := n.Publisher.Publish(ctx, p); err != nil {
+	if _, err := n.Publisher.ProposeManifest(ctx, p); err != nil {
 		t.Errorf("Publish after AckFork = %v", err)
 	}
 }

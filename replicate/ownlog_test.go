@@ -16,7 +16,7 @@ func (c *cluster) publishOwn(i int, version, gomod string) (man artifact.Manifes
 	p := replicatetest.Private(c.t, "corp.example.com/p", version, gomod)
 	poll.WaitFor(c.t, "published "+version, func() bool {
 		p.Acks = c.acks(p)
-		man, err = c.nodes[i].Publisher.Publish(c.t.Context(), p)
+		man, err = c.nodes[i].Publisher.ProposeManifest(c.t.Context(), p)
 		return !errors.Is(err, artifact.ErrUnavailable)
 	})
 	return man, err
@@ -89,7 +89,7 @@ func TestOwnLogNeedsAllNodes(t *testing.T) {
 	n := openNode(t, Config{Dir: t.TempDir(), level: 4})
 	defer n.Close()
 	p := replicatetest.Private(t, "corp.example.com/p", "v1.0.0", "module corp.example.com/p\n")
-	if _, err := n.Publisher.Publish(t.Context(), p); !errors.Is(err, artifact.ErrUnavailable) || errors.Is(err, artifact.ErrVerification) {
+	if _, err := n.Publisher.ProposeManifest(t.Context(), p); !errors.Is(err, artifact.ErrUnavailable) || errors.Is(err, artifact.ErrVerification) {
 		t.Errorf("Publish = %v", err)
 	}
 }

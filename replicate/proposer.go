@@ -112,7 +112,7 @@ func (p *Proposer) encode(ctx context.Context, c catalog.Command) ([]byte, error
 	return cmd, p.levels.awaitAllowed(ctx, c)
 }
 
-// proposeVia makes one attempt to commit a command through forward; see [Publisher.PublishVia].
+// proposeVia makes one attempt to commit a command through forward; see [Publisher.ProposeManifestVia].
 func (p *Proposer) proposeVia(ctx context.Context, c catalog.Command, acks []artifact.Ack,
 	forward func(context.Context, []byte) ([]byte, error)) (catalog.Result, error) {
 	cmd, err := p.encode(ctx, c)

@@ -194,7 +194,7 @@ func TestWriteAtFollower(t *testing.T) {
 		}
 		p.Acks = c.acks(p)
 		p.Manifest.Record.Proof[0][0] ^= 1
-		if _, err := n.Publisher.Publish(t.Context(), p); !errors.Is(err, artifact.ErrVerification) {
+		if _, err := n.Publisher.ProposeManifest(t.Context(), p); !errors.Is(err, artifact.ErrVerification) {
 			t.Errorf("a bad proof at a follower: %v", err)
 		}
 		l := artifact.Listing{Path: "example.com/a", Versions: []string{"v1.0.0"}, Listed: time.Unix(1_700_000_000, 0).UTC()}
@@ -237,7 +237,7 @@ func TestConflictAtFollower(t *testing.T) {
 			t.Fatal(err)
 		}
 		p.Acks = c.acks(p)
-		if m, err := n.Publisher.Publish(t.Context(), p); !errors.Is(err, artifact.ErrConflict) || !sameParts(m, first) {
+		if m, err := n.Publisher.ProposeManifest(t.Context(), p); !errors.Is(err, artifact.ErrConflict) || !sameParts(m, first) {
 			t.Errorf("Publish of another go.mod = %+v, %v, want the first one and a conflict", m, err)
 		}
 	})
@@ -275,7 +275,7 @@ func TestLeaderDiesDuringForward(t *testing.T) {
 						c.host(c.indexOf(lead)).partition(true)
 					}
 					poll.WaitFor(t, "publication through a follower", func() bool {
-						_, err := at.Publisher.Publish(t.Context(), all[j])
+						_, err := at.Publisher.ProposeManifest(t.Context(), all[j])
 						if err != nil && !errors.Is(err, artifact.ErrUnavailable) {
 							t.Errorf("%d: %v", j, err)
 						}
@@ -327,7 +327,7 @@ func TestNoQuorum(t *testing.T) {
 				c.host(j).partition(true)
 			}
 		}
-		_, err := n.Publisher.Publish(t.Context(), p)
+		_, err := n.Publisher.ProposeManifest(t.Context(), p)
 		if !errors.Is(err, artifact.ErrNoQuorum) || !errors.Is(err, artifact.ErrUnavailable) {
 			t.Errorf("Publish without a quorum: %v", err)
 		}
@@ -342,7 +342,7 @@ func TestNoQuorum(t *testing.T) {
 		for j := range c.nodes {
 			c.host(j).partition(false)
 		}
-		poll.WaitFor(t, "publication once the quorum is back", func() bool { _, err := n.Publisher.Publish(t.Context(), p); return err == nil })
+		poll.WaitFor(t, "publication once the quorum is back", func() bool { _, err := n.Publisher.ProposeManifest(t.Context(), p); return err == nil })
 	})
 }
 
@@ -384,7 +384,7 @@ func TestMinorityGivesUpSooner(t *testing.T) {
 			t.Error("with all others silent there can be none")
 		}
 		begin := time.Now()
-		if _, err := n.Publisher.Publish(t.Context(), p); !errors.Is(err, artifact.ErrNoQuorum) {
+		if _, err := n.Publisher.ProposeManifest(t.Context(), p); !errors.Is(err, artifact.ErrNoQuorum) {
 			t.Errorf("Publish: %v", err)
 		}
 		if left := n.core.remainingElectionTime(begin); left <= 0 {
@@ -414,12 +414,12 @@ func TestLyingLeader(t *testing.T) {
 			"passed on in a circle": {forwardResponse{redirect: true, leader: Member{ID: c.leader().ID()}}, artifact.ErrNoQuorum},
 		} {
 			n.Proposer.network = lyingNetwork{n.config.Network, func() ([]byte, error) { return appendResponse(nil, tt.a) }}
-			if m, err := n.Publisher.Publish(t.Context(), p); !errors.Is(err, tt.want) {
-				t.Errorf("%s: Publish() = %+v, %v", name, m, err)
+			if m, err := n.Publisher.ProposeManifest(t.Context(), p); !errors.Is(err, tt.want) {
+				t.Errorf("%s: ProposeManifest() = %+v, %v", name, m, err)
 			}
 		}
 		n.Proposer.network = lyingNetwork{n.config.Network, func() ([]byte, error) { return []byte("x"), nil }}
-		if _, err := n.Publisher.Publish(t.Context(), p); !errors.Is(err, artifact.ErrMalformed) {
+		if _, err := n.Publisher.ProposeManifest(t.Context(), p); !errors.Is(err, artifact.ErrMalformed) {
 			t.Errorf("an answer that is none: %v", err)
 		}
 	})

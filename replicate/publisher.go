@@ -24,7 +24,7 @@ type Publisher struct {
 	log          *slog.Logger
 }
 
-// Publish adds the publication's artifacts to the manifest of its version, and returns the
+// ProposeManifest adds the publication's artifacts to the manifest of its version, and returns the
 // committed manifest. The first publication of an artifact wins, so the caller must serve the
 // artifacts that the returned manifest lists. The blobs must already be durable.
 //
@@ -36,14 +36,14 @@ type Publisher struct {
 //   - [artifact.ErrStale] if p.Head does not build on the newest committed tree head.
 //   - [artifact.ErrUnavailable] if Raft cannot commit p now, or a fork has frozen p's checksum
 //     database. [artifact.ErrNoQuorum] and [ErrTooFewAcks] are special cases.
-func (m Publisher) Publish(ctx context.Context, p artifact.Publication) (artifact.Manifest, error) {
+func (m Publisher) ProposeManifest(ctx context.Context, p artifact.Publication) (artifact.Manifest, error) {
 	return m.publish(ctx, p, m.proposer.propose)
 }
 
-// PublishVia is like [Publisher.Publish], but makes a single attempt, and leaves the request to the
+// ProposeManifestVia is like [Publisher.ProposeManifest], but makes a single attempt, and leaves the request to the
 // caller. forward must pass body to [Proposer.Accept] on the leader, and return the response. If it
 // fails or reaches another node, the error matches [artifact.ErrUnavailable].
-func (m Publisher) PublishVia(ctx context.Context, p artifact.Publication,
+func (m Publisher) ProposeManifestVia(ctx context.Context, p artifact.Publication,
 	forward func(ctx context.Context, body []byte) ([]byte, error)) (artifact.Manifest, error) {
 	return m.publish(ctx, p, func(ctx context.Context, c catalog.Command, acks ...artifact.Ack) (catalog.Result, error) {
 		return m.proposer.proposeVia(ctx, c, acks, forward)

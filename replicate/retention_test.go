@@ -21,7 +21,7 @@ func TestAcksFromBeforeADrop(t *testing.T) {
 		if _, err := n.Proposer.propose(ctx, catalog.LevelCommand{Level: catalog.NewestLevel, By: n.ID()}); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := n.Publisher.Publish(ctx, p); err != nil {
+		if _, err := n.Publisher.ProposeManifest(ctx, p); err != nil {
 			t.Fatal(err)
 		}
 		room := n.Retention
@@ -30,7 +30,7 @@ func TestAcksFromBeforeADrop(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if _, err := n.Publisher.Publish(ctx, p); !errors.Is(err, ErrTooFewAcks) {
+		if _, err := n.Publisher.ProposeManifest(ctx, p); !errors.Is(err, ErrTooFewAcks) {
 			t.Fatalf("with the old acks: %v, want ErrTooFewAcks", err)
 		}
 		drop, err := room.Reclaim(ctx, p.Manifest.Module)
@@ -40,7 +40,7 @@ func TestAcksFromBeforeADrop(t *testing.T) {
 		for i := range p.Acks {
 			p.Acks[i].Drop = drop
 		}
-		if man, err := n.Publisher.Publish(ctx, p); err != nil || man.Zip != p.Manifest.Zip {
+		if man, err := n.Publisher.ProposeManifest(ctx, p); err != nil || man.Zip != p.Manifest.Zip {
 			t.Errorf("with new acks: %v, %v", man.Zip, err)
 		}
 	})

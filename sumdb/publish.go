@@ -16,7 +16,7 @@ import (
 // under a committed tree head. These steps let a download wait for one write of tiles and one commit:
 //
 //  1. Verify proves the record. The tiles are written in the background, and a new head is pending.
-//  2. Publish passes the record and that head to the caller.
+//  2. WithHead passes the record and that head to the caller.
 //  3. The caller has this node and its peers run StoreTiles.
 //  4. The caller commits the head and the version together.
 
@@ -32,8 +32,8 @@ func (db *DB) Verify(ctx context.Context, m module.Version) (artifact.Record, er
 // [artifact.ErrStale] if another head came first.
 type PublishFunc = func(r artifact.Record, head *artifact.NewHead) error
 
-// Publish calls publish for a record from [DB.Verify] or [DB.Record].
-func (db *DB) Publish(ctx context.Context, r artifact.Record, publish PublishFunc) error {
+// WithHead calls publish, with the head that the commit must bring, for a record from [DB.Verify] or [DB.Record].
+func (db *DB) WithHead(ctx context.Context, r artifact.Record, publish PublishFunc) error {
 	for range maxAdvances {
 		h, isPending, _ := db.history.covering(ctx, r.ID) // Commit reports any error
 		if !isPending {

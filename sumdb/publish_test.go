@@ -138,7 +138,7 @@ func TestVerifyLeavesDiskFaultToStoreTiles(t *testing.T) {
 	r := c.verifyNew(t, n)
 	close(verified)
 
-	err := n.Publish(t.Context(), r, func(r artifact.Record, head *artifact.NewHead) error {
+	err := n.WithHead(t.Context(), r, func(r artifact.Record, head *artifact.NewHead) error {
 		return n.StoreTiles(t.Context(), r, n.TilesToSend(r, head))
 	})
 	if !errors.Is(err, artifact.ErrNoSpace) {
@@ -152,7 +152,7 @@ func TestTilesOfNewHeadAreOnDiskBeforeItsCommit(t *testing.T) {
 	first := c.nodes[0]
 	kept := want(t, first.DB, mv("example.com/kept@v1.0.0"))
 
-	err := first.Publish(t.Context(), c.verifyNew(t, first), func(r artifact.Record, head *artifact.NewHead) error {
+	err := first.WithHead(t.Context(), c.verifyNew(t, first), func(r artifact.Record, head *artifact.NewHead) error {
 		if head == nil {
 			t.Fatal("the head had a commit of its own")
 		}
@@ -186,7 +186,7 @@ func TestPublishUsesHeadThatCameFirst(t *testing.T) {
 	c.log(t, c.nodes[1], "newer")
 
 	var withHead []bool
-	err := first.Publish(t.Context(), r, func(r artifact.Record, head *artifact.NewHead) error {
+	err := first.WithHead(t.Context(), r, func(r artifact.Record, head *artifact.NewHead) error {
 		withHead = append(withHead, head != nil)
 		if head != nil {
 			c.syncAll() // a node applies the log up to its own command, even if that is refused

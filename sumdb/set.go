@@ -104,13 +104,13 @@ func (s *Set) TilesToSend(r artifact.Record, head *artifact.NewHead) []byte {
 	return db.TilesToSend(r, head)
 }
 
-// Publish calls [DB.Publish] on the database that r belongs to.
-func (s *Set) Publish(ctx context.Context, r artifact.Record, publish PublishFunc) error {
+// WithHeadOfDatabase calls [DB.WithHead] on the database that r belongs to.
+func (s *Set) WithHeadOfDatabase(ctx context.Context, r artifact.Record, publish PublishFunc) error {
 	db, err := s.databaseOf(r)
 	if err != nil {
 		return err
 	}
-	return db.Publish(ctx, r, publish)
+	return db.WithHead(ctx, r, publish)
 }
 
 // Commit calls [DB.Commit] on the database that r belongs to.

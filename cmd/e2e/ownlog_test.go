@@ -49,7 +49,7 @@ func privateDir(t *testing.T, m module.Version) string {
 	}
 	_, errWrite := d.Write(zip)
 	_, errCommit := d.Commit()
-	_, errPublish := n.Publisher.Publish(t.Context(), artifact.Publication{Manifest: man, Mod: mod})
+	_, errPublish := n.Publisher.ProposeManifest(t.Context(), artifact.Publication{Manifest: man, Mod: mod})
 	if err := errors.Join(errWrite, errCommit, errPublish, blobs.Close(), n.Close()); err != nil {
 		t.Fatal(err)
 	}

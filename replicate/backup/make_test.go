@@ -103,7 +103,7 @@ func (s stopped) addModules(number int, known, held string) {
 			t.Fatal(err)
 		}
 		_, errZip := d.Commit()
-		_, errPublish := n.Publisher.Publish(ctx, artifact.Publication{Manifest: man, Mod: mod})
+		_, errPublish := n.Publisher.ProposeManifest(ctx, artifact.Publication{Manifest: man, Mod: mod})
 		if err := errors.Join(errZip, errPublish); err != nil {
 			t.Fatal(err)
 		}
@@ -164,7 +164,7 @@ func (s stopped) addInfo() {
 	}
 	info := []byte(`{"Version":"v1.0.0","Time":"2024-05-06T07:08:09Z"}`)
 	man.Info = artifact.RefOf(info)
-	_, err = n.Publisher.Publish(s.t.Context(), artifact.Publication{Manifest: man, Info: info})
+	_, err = n.Publisher.ProposeManifest(s.t.Context(), artifact.Publication{Manifest: man, Info: info})
 	if err := errors.Join(err, n.Close()); err != nil {
 		s.t.Fatal(err)
 	}
@@ -202,7 +202,7 @@ func (s stopped) publishPrivate(version, text string, upload *artifact.Provenanc
 		s.t.Fatal(err)
 	}
 	_, errZip := d.Commit()
-	man, errPublish := n.Publisher.Publish(s.t.Context(), artifact.Publication{Manifest: man, Mod: mod, Upload: upload})
+	man, errPublish := n.Publisher.ProposeManifest(s.t.Context(), artifact.Publication{Manifest: man, Mod: mod, Upload: upload})
 	must(s.t, errors.Join(errZip, store.Close(), n.Close()))
 	return man, errPublish
 }
@@ -235,7 +235,7 @@ func TestBackupOfPrivateModule(t *testing.T) {
 			t.Fatal(err)
 		}
 		man.Mod = artifact.RefOf(mod)
-		next, err := n.Publisher.Publish(t.Context(), artifact.Publication{Manifest: man, Mod: mod})
+		next, err := n.Publisher.ProposeManifest(t.Context(), artifact.Publication{Manifest: man, Mod: mod})
 		if err != nil || next.Record.ID != old.Record.ID+1 || next.Record.Database == old.Record.Database || next.Record.Database != artifact.OwnLog+n.Cluster() {
 			t.Errorf("the next version is committed as %+v, %v", next.Record, err)
 		}

@@ -81,7 +81,7 @@ func (s *Spreader) Spread(ctx context.Context, man artifact.Manifest, k artifact
 			return noopSpreading{err}
 		}
 		if err != nil {
-			return noopSpreading{} // Publish reports the reason, such as a fork
+			return noopSpreading{} // CommitWithTiles reports the reason, such as a fork
 		}
 		man.Record = record
 	}
@@ -97,7 +97,7 @@ func (s *Spreader) Spread(ctx context.Context, man artifact.Manifest, k artifact
 	if k == artifact.Zip {
 		lastEviction, err = s.raft.Replica.Retention.Reclaim(ctx, man.Module)
 	}
-	// The version has been removed. Send nothing, and let Publish report the reason.
+	// The version has been removed. Send nothing, and let CommitWithTiles report the reason.
 	if errors.Is(err, artifact.ErrPolicy) {
 		return noopSpreading{}
 	}
@@ -119,7 +119,7 @@ func (s *Spreader) Spread(ctx context.Context, man artifact.Manifest, k artifact
 		return blob
 	}
 
-	// Save a round trip by sending the tiles now. After a failure, Publish sends them again.
+	// Save a round trip by sending the tiles now. After a failure, CommitWithTiles sends them again.
 	ctx, cancel := context.WithCancel(ctx)
 	go func() {
 		defer cancel()

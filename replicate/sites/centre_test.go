@@ -18,7 +18,7 @@ func (n *node) publish(db *replicatetest.Database, modules ...replicatetest.Modu
 	must(n.t, n.replica.SumDBs.TrustDatabase(ctx, db.Key))
 	must(n.t, n.replica.SumDBs.CommitTreeHead(ctx, db.Name, db.Head(db.Size()), 0, nil))
 	for _, m := range modules {
-		_, err := n.replica.Publisher.Publish(ctx, db.Publication(m, db.Size()))
+		_, err := n.replica.Publisher.ProposeManifest(ctx, db.Publication(m, db.Size()))
 		must(n.t, err)
 	}
 }

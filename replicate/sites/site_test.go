@@ -47,7 +47,7 @@ func TestSiteObeys(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		centre := strictCentre(t)
 		edge := newEdge(centre)
-		_, err := edge.replica.Publisher.Publish(t.Context(),
+		_, err := edge.replica.Publisher.ProposeManifest(t.Context(),
 			replicatetest.Private(t, "corp.example/removed", "v1.0.0", "module corp.example/removed\n"))
 		must(t, err)
 		const own = "a.example/own@v1.0.0"

@@ -61,7 +61,7 @@ func (s *site) lookup(db *DB, minor int) (time.Duration, error) {
 	begin := time.Now()
 	m := module.Version{Path: "corp.example.com/p", Version: fmt.Sprintf("v1.%d.0", minor)}
 	_, err := db.Lookup(s.t.Context(), name, m, true, func(ctx context.Context) (artifact.Record, error) {
-		man, err := s.node.Publisher.Publish(ctx, replicatetest.Private(s.t, m.Path, m.Version, "module corp.example.com/p\n"))
+		man, err := s.node.Publisher.ProposeManifest(ctx, replicatetest.Private(s.t, m.Path, m.Version, "module corp.example.com/p\n"))
 		return man.Record, err
 	})
 	return time.Since(begin), err
@@ -90,7 +90,7 @@ func TestPrivateVersionsShareHeads(t *testing.T) {
 		db, _ := s.start(s.node)
 		before := db.config.Catalog.Epoch()
 		for minor := range 5 {
-			_, err := s.node.Publisher.Publish(t.Context(), replicatetest.Private(t, "corp.example.com/p", fmt.Sprintf("v1.%d.0", minor), "module corp.example.com/p\n"))
+			_, err := s.node.Publisher.ProposeManifest(t.Context(), replicatetest.Private(t, "corp.example.com/p", fmt.Sprintf("v1.%d.0", minor), "module corp.example.com/p\n"))
 			check(t, err)
 			synctest.Wait()
 		}

@@ -26,7 +26,7 @@ func TestSigns(t *testing.T) {
 				if source != nil {
 					return artifact.Record{}, source
 				}
-				man, err := s.node.Publisher.Publish(ctx, replicatetest.Private(t, m.Path, m.Version, "module corp.example.com/p\n"))
+				man, err := s.node.Publisher.ProposeManifest(ctx, replicatetest.Private(t, m.Path, m.Version, "module corp.example.com/p\n"))
 				return man.Record, err
 			}) == nil
 			if took := time.Since(begin).Truncate(time.Second); got != want || db.IsSigned(t.Context(), m) != signed || took != wait {

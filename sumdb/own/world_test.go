@@ -273,7 +273,7 @@ func version(minor int) module.Version {
 
 func (c *testCluster) publish(minor int) error {
 	m := version(minor)
-	_, err := c.node.Publisher.Publish(c.w.t.Context(), replicatetest.Private(c.w.t, m.Path, m.Version, "module "+m.Path+"\n"))
+	_, err := c.node.Publisher.ProposeManifest(c.w.t.Context(), replicatetest.Private(c.w.t, m.Path, m.Version, "module "+m.Path+"\n"))
 	return err
 }
 

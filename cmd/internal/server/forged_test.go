@@ -47,7 +47,7 @@ func TestForgedPublication(t *testing.T) {
 	for _, path := range []string{"example.com/before", "example.com/later"} {
 		forged := manifest(path)
 		forged.Zip = manifest("example.com/kept").Zip
-		if _, err := n.replica.Publisher.Publish(t.Context(), artifact.Publication{Manifest: forged}); err != nil {
+		if _, err := n.replica.Publisher.ProposeManifest(t.Context(), artifact.Publication{Manifest: forged}); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -187,7 +187,7 @@ func TestStoredVersionWithGitDirectoryReturnsOnlyIfLost(t *testing.T) {
 		s.site.must(err)
 		man.Zip, man.Mod = artifact.RefOf(zip), artifact.RefOf([]byte(goMod))
 		s.site.must(l.n.modules.Gate.Admit(l.ctx, man, artifact.Zip, man.Zip, gate.Delivery{Body: bytes.NewReader(zip), Source: "test"}))
-		_, err = newPublisher(l.n).Publish(l.ctx, artifact.Publication{Manifest: man, Mod: []byte(goMod)})
+		_, err = newPublisher(l.n).CommitVersion(l.ctx, artifact.Publication{Manifest: man, Mod: []byte(goMod)})
 		s.site.must(err)
 
 		s.wantGet(n, zipPath(m), 200, string(zip))

@@ -78,7 +78,7 @@ func (x *MemIndex) Edit(edit func(*IndexState)) {
 	edit(&x.state)
 }
 
-// FailPublish makes Publish fail with err, or work again if err is nil.
+// FailPublish makes CommitVersion fail with err, or work again if err is nil.
 func (x *MemIndex) FailPublish(err error) {
 	x.Edit(func(s *IndexState) { s.publishErr = err })
 }
@@ -193,7 +193,7 @@ func (x *MemIndex) Modules(_ context.Context, prefix, after string, limit int) (
 	return out[:min(limit, len(out))], nil
 }
 
-func (x *MemIndex) Publish(_ context.Context, p artifact.Publication) (artifact.Manifest, error) {
+func (x *MemIndex) CommitVersion(_ context.Context, p artifact.Publication) (artifact.Manifest, error) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	if x.state.publishErr != nil {
@@ -368,7 +368,7 @@ func (x *MemIndex) Commit(t *testing.T, path, version string) {
 		t.Fatal(err)
 	}
 	man.Mod, man.Zip = artifact.RefOf(mod), artifact.RefOf([]byte("zip"))
-	if _, err := x.Publish(t.Context(), artifact.Publication{Manifest: man, Mod: mod}); err != nil {
+	if _, err := x.CommitVersion(t.Context(), artifact.Publication{Manifest: man, Mod: mod}); err != nil {
 		t.Fatal(err)
 	}
 }

@@ -114,7 +114,7 @@ type ClusterIndex struct {
 	N *Node
 }
 
-func (x ClusterIndex) Publish(ctx context.Context, p artifact.Publication) (artifact.Manifest, error) {
+func (x ClusterIndex) CommitVersion(ctx context.Context, p artifact.Publication) (artifact.Manifest, error) {
 	c := x.N.Cluster
 	c.mu.Lock()
 	before := c.Before

@@ -57,10 +57,10 @@ import (
 type Catalog interface {
 	// Manifest returns the manifest of m, or an error that matches [io/fs.ErrNotExist].
 	Manifest(ctx context.Context, m module.Version) (artifact.Manifest, error)
-	// Publish commits p, and returns the merged manifest once this node has applied it. Artifacts
+	// CommitVersion commits p, and returns the merged manifest once this node has applied it. Artifacts
 	// that were published earlier are not replaced. An error matches artifact.ErrConflict,
 	// ErrVerification or ErrUnavailable.
-	Publish(ctx context.Context, p artifact.Publication) (artifact.Manifest, error)
+	CommitVersion(ctx context.Context, p artifact.Publication) (artifact.Manifest, error)
 }
 
 // Upstream is where artifacts come from.
@@ -103,7 +103,7 @@ type Config struct {
 	Spreader  Spreader  // nil if there are no other nodes
 	// If Prover is nil, Admit accepts blobs only for versions that are already in the catalog.
 	Prover Prover
-	// QuickRecord is like Checksums.Record, but leaves it to Catalog.Publish to make the record's proof
+	// QuickRecord is like Checksums.Record, but leaves it to Catalog.CommitVersion to make the record's proof
 	// durable. If it is set, Ingest uses it.
 	QuickRecord RecordFunc
 

@@ -34,7 +34,7 @@ func (w *world) Manifest(context.Context, module.Version) (artifact.Manifest, er
 	return artifact.Manifest{}, fs.ErrNotExist
 }
 
-func (w *world) Publish(_ context.Context, p artifact.Publication) (artifact.Manifest, error) {
+func (w *world) CommitVersion(_ context.Context, p artifact.Publication) (artifact.Manifest, error) {
 	w.published = append(w.published, p)
 	return p.Manifest, nil
 }

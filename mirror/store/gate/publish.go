@@ -136,7 +136,7 @@ func (in *intake) handleSpreadError(ctx context.Context, err error) (artifact.Ma
 func (in *intake) commit(ctx context.Context, p artifact.Publication) (artifact.Manifest, error) {
 	defer trace.Begin(ctx, trace.Commit).End()
 
-	published, err := in.gate.config.Catalog.Publish(ctx, p)
+	published, err := in.gate.config.Catalog.CommitVersion(ctx, p)
 	if err != nil {
 		err = fmt.Errorf("publish: %w", err)
 		if artifact.IsBadData(err) {

@@ -125,7 +125,7 @@ func (v version) object() string { return bucket.BlobName(v.zip.Digest) }
 func (s *site) commit(name string) version {
 	s.t.Helper()
 	p := replicatetest.Private(s.t, "corp.example/"+name, "v1.0.0", "module corp.example/"+name+"\n")
-	_, err := s.replica.Publisher.Publish(s.t.Context(), p)
+	_, err := s.replica.Publisher.ProposeManifest(s.t.Context(), p)
 	must(s.t, err)
 	return version{p.Manifest.Module, p.Manifest.Zip}
 }

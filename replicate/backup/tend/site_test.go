@@ -125,7 +125,7 @@ func (s *site) commit(z zip) zip {
 	if have, err := s.replica.Catalog.Manifest(s.Context(), z.module); err == nil {
 		z.Manifest.Record = have.Record
 	}
-	_, err := s.replica.Publisher.Publish(s.Context(), z.Publication)
+	_, err := s.replica.Publisher.ProposeManifest(s.Context(), z.Publication)
 	s.must(err)
 	return z
 }
