@@ -13,7 +13,8 @@ import (
 	"modmirror/mirror/base/printable"
 )
 
-// removalText matches the words before the reason in a mirror's refusal of a removed version.
+// removalText matches the words before the reason in a mirror's refusal of a removed version. Behind a
+// gateway that drops [artifact.CodeHeader], only these words show the removal.
 var removalText = regexp.MustCompile(`^\S+@\S+ was removed from this mirror: `)
 
 // removalOf converts a mirror's refusal of a removed version into a block for m, leaving its Time

@@ -22,8 +22,9 @@ func TestRecheckTellsRemovalsFromOtherRefusals(t *testing.T) {
 		wantReason  string // "" if the version is not removed
 		wantUndone  bool
 	}{
-		"removed":               {status: 403, codes: "content removed", body: removed + "leak", wantReason: blocked + ": leak"},
-		"blocked at a follower": {status: 403, codes: "content removed", body: "v1.0.0 is refused", wantReason: blocked},
+		"removed":                   {status: 403, codes: "content removed", body: removed + "leak", wantReason: blocked + ": leak"},
+		"a gateway drops the codes": {status: 403, body: removed + "leak", wantReason: blocked + ": leak"},
+		"blocked at a follower":     {status: 403, codes: "content removed", body: "v1.0.0 is refused", wantReason: blocked},
 		"the reason quotes a malware report": {status: 403, codes: "content removed",
 			body: removed + "see below\n" + mirrortest.MalwareText, wantReason: blocked + ": see below"},
 		"a rule quotes a removal": {status: 403, codes: "content", body: "v1.0.0 is refused\nreason: " + removed, wantUndone: true},
