@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"golang.org/x/mod/module"
+	"golang.org/x/mod/semver"
 
 	"modmirror/cmd/e2e/harness"
 	"modmirror/cmd/internal/api"
@@ -52,18 +53,24 @@ const (
 type storedKind struct {
 	name   string
 	nodes  int                    // the size of the cluster; 0 for a single node
-	exists func(level int) bool   // whether a release has this kind; nil if all have it
+	exists releaseFilter          // whether a release has this kind; nil if all have it
 	record func(s *storedSite)    // has s.old write to s.Dir, and stops all processes
 	checks map[string]storedCheck // each gets its own copy of the data
 }
 
 type storedCheck = func(s *storedSite)
 
-func fromLevel(first int) func(level int) bool {
-	return func(level int) bool { return level >= first }
+type releaseFilter = func(r harness.PastRelease) bool
+
+func fromLevel(first int) releaseFilter {
+	return func(r harness.PastRelease) bool { return r.Level >= first }
 }
 
-func (k storedKind) existsIn(r harness.PastRelease) bool { return k.exists == nil || k.exists(r.Level) }
+func fromRelease(first string) releaseFilter {
+	return func(r harness.PastRelease) bool { return semver.Compare("v"+r.Number, "v"+first) >= 0 }
+}
+
+func (k storedKind) existsIn(r harness.PastRelease) bool { return k.exists == nil || k.exists(r) }
 
 func (k storedKind) archive(r harness.PastRelease) string {
 	return harness.Path("cmd", "e2e", "testdata", "releases", r.Commit, k.name+".tar.zst")

@@ -7,11 +7,13 @@ import (
 	"testing"
 
 	"golang.org/x/mod/module"
+
+	"modmirror/cmd/e2e/harness"
 )
 
 var storedLicences = storedKind{
 	name:   "licences",
-	exists: func(level int) bool { return level == levelOfUploads },
+	exists: func(r harness.PastRelease) bool { return r.Level == levelOfUploads },
 	record: recordLicences,
 	checks: map[string]storedCheck{"upgrade": checkLicences},
 }

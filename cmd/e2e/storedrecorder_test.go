@@ -12,7 +12,8 @@ import (
 // The recorder is needed only at a release, and must still work then.
 func TestLastReleaseCanBeRecorded(t *testing.T) {
 	t.Parallel()
-	for _, kind := range []storedKind{storedNode, storedCluster, storedBucket, storedBundles, storedEdge, storedLogin} {
+	kinds := []storedKind{storedNode, storedCluster, storedBucket, storedBundles, storedEdge, storedLogin, storedTags}
+	for _, kind := range kinds {
 		t.Run(kind.name, func(t *testing.T) {
 			t.Parallel()
 			archive := filepath.Join(t.TempDir(), "archive")
