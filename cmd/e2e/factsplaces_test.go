@@ -108,8 +108,8 @@ var facts = []fact{
 // notFacts has the other badges of a version, each with the reason why it needs no row in facts.
 var notFacts = map[string]string{
 	"held":        "a cooldown does not apply to a stored zip",
-	"not stored":  "pages choose among the stored versions",
-	"go.mod only": "TestLatest in mirror/web/pages covers it",
+	"not stored":  "TestPagesNameTheVersionThatGoGets covers it",
+	"go.mod only": "TestPagesNameTheVersionThatGoGets covers it",
 	"vulnerable":  "an advisory changes @latest only through a rule, which then denies the version",
 	"malicious":   "an advisory changes @latest only through a rule, which then denies the version",
 	"deprecated":  "each module of the table is deprecated",

@@ -184,12 +184,12 @@ func (p *Page) recentReleases(r *http.Request, modules []arrival) ([]*stored.Ver
 			continue // no other version can be shown
 		}
 
-		version, err := p.config.Modules.LatestOffered(r, a.Path)
+		offer, err := p.config.Modules.Offer(r, a.Path, nil)
 		if err != nil {
 			return nil, err
 		}
-		latest := module.Version{Path: a.Path, Version: version}
-		if version == "" || isOld(latest) {
+		latest := module.Version{Path: a.Path, Version: offer.Shown}
+		if offer.Shown == "" || offer.Omitted[offer.Shown] != "" || isOld(latest) {
 			continue
 		}
 

@@ -40,6 +40,17 @@ var steps = [...][]func(*chooser){
 	Allowed:      {(*chooser).takeCandidates, (*chooser).omitRefused},
 	Recommended:  {(*chooser).recommend},
 	LatestStored: {(*chooser).selectStored},
+	Page: { // pages.go
+		(*chooser).takeStored,
+		(*chooser).addListed,
+		(*chooser).omitRefused,
+		(*chooser).omitRetracted,
+		(*chooser).keepListed,
+		(*chooser).omitFormer,
+		(*chooser).selectOffered,
+		(*chooser).selectShown,
+	},
+	BestStored: {(*chooser).takeStored, (*chooser).omitRefused, (*chooser).omitRetracted, (*chooser).selectShown},
 }
 
 // stepsWithoutAccess replace all others if the client may not read the module's repository.
@@ -58,6 +69,8 @@ const (
 	Allowed           // those of the candidates that the rules allow
 	Recommended       // the version that the go command selects from the allowed list, or none
 	LatestStored      // the candidate that stands for @latest if the source names none
+	Page              // the results of "go list -m -versions" and "go get", and the candidate to show
+	BestStored        // only the candidate to show, with or without a zip
 )
 
 // Offer is the result of [Choose].
@@ -68,6 +81,8 @@ type Offer struct {
 	Latest string
 	// IsReplaced is true if the source's info does not describe Latest.
 	IsReplaced bool
+
+	PageVersions
 
 	// Omitted says why the offer lacks a version that exists.
 	Omitted map[string]Reason

@@ -1,6 +1,7 @@
 package choose_test
 
 import (
+	"cmp"
 	"flag"
 	"fmt"
 	"os"
@@ -25,6 +26,8 @@ var requests = map[string]choose.View{
 	"export list":        {Want: choose.List, Client: choose.Client{WantsNotes: true, OnlyRecorded: true}},
 	"advice":             {Want: choose.Recommended, Client: choose.Client{ReadsLicence: true}},
 	"stored latest":      {Want: choose.LatestStored},
+	"page":               {Want: choose.Page, Client: choose.Client{CachedOnly: true}},
+	"best stored":        {Want: choose.BestStored, Client: choose.Client{CachedOnly: true}},
 }
 
 func TestOffers(t *testing.T) {
@@ -77,6 +80,15 @@ func (w *world) describe(t *testing.T, request string) string {
 		parts[0] = "none"
 	}
 
+	if view.Want == choose.Page {
+		parts[0] = fmt.Sprintf("%s of [%s]", cmp.Or(offer.Latest, "none"), strings.Join(offer.Versions, " "))
+		parts = append(parts, "shows "+offer.Shown)
+	} else if view.Want == choose.BestStored {
+		parts[0] = offer.Shown
+	}
+	if offer.Deprecating != offer.Retracting {
+		parts = append(parts, "deprecation from "+offer.Deprecating)
+	}
 	if offer.Notes != nil {
 		parts = append(parts, "notes "+strings.Join(strings.Fields(offer.Notes.String()), " "))
 	}

@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/mod/module"
 
+	"modmirror/mirror/artifact"
 	"modmirror/mirror/artifact/modfacts"
 	"modmirror/mirror/artifact/modquery"
 	"modmirror/mirror/auth/private"
@@ -23,7 +24,7 @@ const (
 // The words of offers.txt, whose head explains them.
 var (
 	moduleWords  = strings.Fields("git uploads offline down no-quorum own-sumdb cannot-sign package moved no-access")
-	versionWords = strings.Fields("listed mod zip latest untagged unsigned new-repository denied alias-denied " +
+	versionWords = strings.Fields("listed mod zip latest untagged unsigned new-repository denied removed alias-denied " +
 		"old young age-fails fix waiting-fix licence-ok licence-bad licence-known-bad centre-retracts")
 )
 
@@ -98,6 +99,12 @@ func (w *world) choose(t *testing.T, v choose.View) (offer choose.Offer, costs [
 		v.List = w.list()
 	case choose.Latest:
 		v.Latest = w.latest()
+	case choose.Page, choose.BestStored:
+		v.Candidates = w.with("mod", "zip")
+		v.List, v.Latest = &choose.Reply{Listed: w.with("listed"), IsAbsent: true}, &choose.Reply{IsAbsent: true}
+		if len(w.with("listed", "latest")) > 0 {
+			v.List.IsAbsent, v.Latest = false, w.latest()
+		}
 	}
 
 	for calls = 1; calls < 1000; calls++ {
@@ -276,7 +283,7 @@ func (w *world) isDenied(alias, version string) bool {
 	if alias != "" {
 		return w.has(version, "alias-denied")
 	}
-	return w.has(version, "denied", "licence-known-bad")
+	return w.has(version, "denied", "removed", "licence-known-bad")
 }
 
 // verdict returns the guard's verdict. It knows an age or a licence only once that was looked up.
@@ -285,6 +292,8 @@ func (w *world) verdict(rules *choose.Rules, alias, version string, looksUp bool
 	unknown := choose.Verdict{Err: errors.New("unknown age"), LacksAge: true}
 
 	switch {
+	case w.has(version, "removed"):
+		return choose.Verdict{Err: new(artifact.RemovedError), IsRefusal: true}
 	case w.isDenied(alias, version) || rules != nil && rules.Licences[version].IsRefused:
 		return refusal
 	case !w.has(version, "old", "young", "age-fails") || w.has(version, "zip"):

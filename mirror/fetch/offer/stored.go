@@ -1,9 +1,8 @@
 package offer
 
 import (
+	"cmp"
 	"context"
-	"errors"
-	"slices"
 
 	"golang.org/x/mod/module"
 
@@ -11,39 +10,57 @@ import (
 	"modmirror/mirror/artifact/modquery"
 	"modmirror/mirror/fetch/choose"
 	"modmirror/mirror/fetch/resolve"
-	"modmirror/mirror/guard"
-	"modmirror/mirror/guard/policy"
 )
 
-// LatestStored returns the candidate that the go command would select for @latest if the source
-// listed only the stored versions. The candidates must be among these. It does not use the network.
-//
-// Web pages have no rule of their own for this, so they name the version that a build gets.
-func (f *Filter) LatestStored(ctx context.Context, path string, stored, candidates []string) (modquery.Latest, error) {
-	r, err := f.config.Guard.Module(ctx, path)
-	if err != nil {
-		return modquery.Latest{}, err
-	}
+// Visible has the versions of a module that the reader of a web page may see, in any order.
+type Visible struct {
+	Stored  []string
+	WithZip []string
+	Listing artifact.Listing // the source's last responses
+}
 
-	// An edge learns of a deleted tag first as a version that its centre does not list.
-	tagged, err := f.config.Resolver.Tagged(ctx, path, slices.DeleteFunc(slices.Clone(stored), r.IsRetracted))
-	if err != nil {
-		return modquery.Latest{}, err
-	}
+// ForPage returns what the go command is offered, and the candidate that a page shows. The candidates
+// must be among the stored versions. It does not use the network.
+func (f *Filter) ForPage(ctx context.Context, path string, visible Visible, candidates []string) (choose.Offer, error) {
+	s := f.newSelection(choose.Page, path, choose.Client{CachedOnly: true})
+	defer s.close()
 
-	allowed := f.newSelection(choose.Allowed, path, choose.Client{CachedOnly: true})
-	defer allowed.close()
-	allowed.view.Candidates = tagged
-	if allowed.choose(ctx); allowed.err != nil {
-		return modquery.Latest{}, allowed.err
-	}
+	l := visible.Listing
+	latest, _ := artifact.ParseInfo(l.Latest) // there may be none
+	s.view.List = &choose.Reply{Versions: l.Versions, Listed: l.Versions, IsAbsent: l.Listed.IsZero()}
+	s.view.Latest = &choose.Reply{Latest: latest.Version, IsAbsent: latest.Version == ""}
+	choose.Put(&s.view.Sets, choose.Held, visible.WithZip)
+	return s.chooseAmong(ctx, visible.Stored, candidates)
+}
 
-	goMod := func(v string) (modquery.GoMod, bool) { return f.storedGoMod(ctx, r.At(v)) }
-	isHarmful := func(v string) bool {
-		return !r.AllowsAll() && isRemovalOrBlock(allowed.rules[0].check(ctx, guard.Question{Version: v}).Err)
+// BestStored returns the candidate that the go command would select if the source listed only those.
+// They must be among the stored versions, whose retractions count. It does not use the network.
+func (f *Filter) BestStored(ctx context.Context, path string, stored, candidates []string) (string, error) {
+	s := f.newSelection(choose.BestStored, path, choose.Client{CachedOnly: true})
+	defer s.close()
+
+	offer, err := s.chooseAmong(ctx, stored, candidates)
+	return offer.Shown, err
+}
+
+// chooseAmong is like choose, but caches nothing, because the stored versions depend on the reader.
+func (s *selection) chooseAmong(ctx context.Context, stored, candidates []string) (choose.Offer, error) {
+	s.view.Candidates = candidates
+	choose.Put(&s.view.Sets, choose.Published, stored)
+
+	err := s.renewRules(ctx)
+	for err == nil && ctx.Err() == nil {
+		switch offer, need := choose.Choose(s.view); need.Kind {
+		case choose.Nothing:
+			return offer, offer.Denial.Err
+		case choose.NeedGoMod:
+			found, ok := s.storedGoMod(ctx, s.at(need.Versions[0]))
+			choose.Put(&s.view.GoMods, need.Versions[0], choose.GoMod{GoMod: found, IsFinal: ok})
+		default:
+			err = s.supply(ctx, need)
+		}
 	}
-	s := modquery.Stored{Path: path, Tagged: tagged, Offered: allowed.result.Versions, GoMod: goMod, IsHarmful: isHarmful}
-	return s.Latest(candidates), ctx.Err()
+	return choose.Offer{}, cmp.Or(err, ctx.Err())
 }
 
 // storedGoMod is like goModOf, but takes no missing go.mod from its zip, which may be in the bucket.
@@ -56,12 +73,4 @@ func (f *Filter) storedGoMod(ctx context.Context, mv module.Version) (modquery.G
 
 	m, err := f.goModOf(ctx, mv, resolve.CachedOnly)
 	return m, err == nil
-}
-
-func isRemovalOrBlock(err error) bool {
-	if refusal, ok := errors.AsType[*artifact.PolicyError](err); ok {
-		return refusal.Rule == policy.BlockRule || refusal.Rule == policy.RemovalRule
-	}
-	_, isRemoval := errors.AsType[*artifact.RemovedError](err)
-	return isRemoval
 }

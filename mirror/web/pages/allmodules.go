@@ -63,6 +63,6 @@ func (p *searchHandler) addLicences(ctx context.Context, hits []searchHit) {
 	defer cancel()
 
 	for i, h := range hits {
-		hits[i].Licence, _ = p.config.Licence(ctx, module.Version{Path: h.Module, Version: cmp.Or(h.Version, h.Latest)})
+		hits[i].Licence, _ = p.config.Licence(ctx, module.Version{Path: h.Module, Version: h.Described})
 	}
 }

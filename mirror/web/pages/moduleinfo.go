@@ -4,6 +4,7 @@ import (
 	"net/http"
 	"path"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -25,6 +26,8 @@ type moduleInfo struct {
 	Repository link
 	NewerMajor string
 	Newer      *stored.Version // a newer version that the source lists, or nil
+	NewestZip  string          // the page's version, if it is the default because the latest one has no zip
+	ToGet      string          // see [stored.Version.ToGet]
 	Nested     []string
 	MoreNested bool
 }
@@ -47,6 +50,11 @@ func moduleInfoOf(r *http.Request, modules *stored.Modules, v *stored.Version, r
 	info := moduleInfo{Root: root, Path: importPath, Date: dateOf(r, modules, v)}
 	info.NewerMajor = modules.NewerMajor(r, v.Module.Path)
 	info.Newer = modules.NewerListed(r, v)
+	info.ToGet = v.ToGet()
+	isStandIn := v.Module.Version == v.Default && v.Default != v.Latest && v.State() == stored.Verified
+	if isStandIn && slices.Contains(v.Offered, v.Default) {
+		info.NewestZip = v.Default
+	}
 	info.Nested, info.MoreNested = modules.Nested(r, importPath, maxNested)
 
 	if u := modules.Repository(r, v); u != nil {

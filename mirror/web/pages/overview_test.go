@@ -143,8 +143,8 @@ func TestStates(t *testing.T) {
 	}
 }
 
-// The newest go.mod deprecates and retracts, even if its zip is not stored. The page shows the
-// version that the go command would choose.
+// The newest go.mod deprecates and retracts, even if its zip is not stored. The page names the
+// version that the go command would choose, and shows the newest allowed zip.
 func TestLatest(t *testing.T) {
 	s := newOverviewSite(t)
 	for _, v := range []string{"v1.0.0", "v1.1.0", "v1.3.0-rc.1", "v2.0.0+incompatible"} {
@@ -153,8 +153,9 @@ func TestLatest(t *testing.T) {
 	s.Add("example.com/m@v1.0.1", nil).Refusal = &artifact.PolicyError{}
 	s.Add("example.com/m@v1.2.0", map[string]string{
 		"go.mod": "// Deprecated: use n.\nmodule example.com/m\nretract [v1.1.0, v1.1.9] // it loses data\n"}).Zip = nil
-	s.wants("example.com/m", 200, "go get example.com/m@v1.0.0", "use n.", "!it loses data")
-	s.wants("example.com/m@v1.1.0", 200, "it loses data", "Latest: v1.0.0")
+	s.wants("example.com/m", 200, "go get example.com/m@v1.2.0", "This page shows v1.0.0", "use n.", "!it loses data")
+	s.wants("example.com/m@v1.1.0", 200, "it loses data", "Latest: v1.2.0", "go get example.com/m@v1.2.0")
+	s.wants("example.com/m@v1.0.0", 200, "go get example.com/m@v1.0.0")
 	s.wants("example.com/m@v1.2.0", 200, "go.mod only", "Fetch v1.2.0")
 }
 

@@ -128,7 +128,10 @@ type searchHit struct {
 	stored.Summary                    // set if the query is empty
 	Latest         string             `json:"latest,omitempty"`
 	Licence        licence.Expression `json:"license,omitempty"` // set if the query is empty
-	Badges         []layout.Badge     `json:"-"`
+
+	// Described is the stored version that the synopsis, the licence and the badges describe.
+	Described string         `json:"-"`
+	Badges    []layout.Badge `json:"-"`
 }
 
 const stillIndexingText = "This node is still indexing the stored modules. Reload the page in a moment."
@@ -239,9 +242,9 @@ func (p *searchHandler) search(r *http.Request, text string, data *searchResults
 
 func (p *searchHandler) addHits(r *http.Request, hits []index.Hit, data *searchResults) {
 	for _, h := range hits {
-		row := searchHit{Hit: h, Summary: data.All.Modules[h.Module]}
+		row := searchHit{Hit: h, Summary: data.All.Modules[h.Module], Described: h.Version}
 		if v, err := p.config.Stored.Find(r, module.Version{Path: h.Module, Version: h.Version}); err == nil {
-			row.Latest = v.Latest
+			row.Latest, row.Described = v.Latest, v.Module.Version
 			row.Badges = slices.DeleteFunc(v.Header(data.Frame, "").Badges,
 				func(b layout.Badge) bool { return b.State == layout.OK })
 		}

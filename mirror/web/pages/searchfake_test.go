@@ -16,7 +16,6 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/artifact/modquery"
 	"modmirror/mirror/guard/ledger"
 	"modmirror/mirror/guard/licence"
 	"modmirror/mirror/web/browse/index"
@@ -161,8 +160,8 @@ func (n *node) RulesEpoch(context.Context) uint64 { return n.Epoch() }
 
 func (n *node) TagsEpoch(string) uint64 { return 0 }
 
-func (n *node) Latest(ctx context.Context, path string, stored, candidates []string) (modquery.Latest, error) {
-	return n.stored.Latest(ctx, path, stored, candidates)
+func (n *node) Latest(_ context.Context, path string, stored, candidates []string) (string, error) {
+	return n.stored.BestStored(path, stored, candidates), nil
 }
 
 func (n *node) Removals(context.Context) (list []artifact.Removal, err error) {

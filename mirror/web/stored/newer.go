@@ -7,16 +7,23 @@ import (
 	"golang.org/x/mod/semver"
 )
 
-// NewerListed returns the newest version that the module's source listed when a client last asked,
-// if it is newer than v and than the latest stored version. Otherwise it returns nil. It is the
-// recommended version, or else a refused one. It is never a prerelease in place of a release.
+// NewerListed returns a version that is newer than v and than the default one, or nil. It is the
+// latest version, or else a refused one from the source's last list. A refused prerelease never
+// stands in for a release.
 func (s *Modules) NewerListed(r *http.Request, v *Version) *Version {
-	listed, err := s.Listed(r, v.Module.Path)
-	if err != nil {
-		return nil // the page is useful without this hint
+	current := slices.MaxFunc([]string{v.Default, v.Module.Version}, Compare)
+	if semver.Compare(v.Latest, current) > 0 {
+		latest, err := s.Sibling(r, v, v.Latest)
+		if err != nil {
+			return nil // the page is useful without this hint
+		}
+		return latest
 	}
 
-	current := slices.MaxFunc([]string{v.Latest, v.Module.Version}, Compare)
+	listed, err := s.Listed(r, v.Module.Path)
+	if err != nil {
+		return nil
+	}
 	newer := slices.DeleteFunc(slices.Clone(listed), func(version string) bool {
 		_, isRetracted := v.Notices.Retraction(version)
 		isLessStable := semver.Prerelease(version) != "" && semver.Prerelease(current) == ""
@@ -29,17 +36,8 @@ func (s *Modules) NewerListed(r *http.Request, v *Version) *Version {
 		return nil
 	}
 
-	best, err := s.Recommended(r, v.Module.Path, newer, nil)
-	if err != nil {
-		return nil
-	}
-	isRecommended := slices.Contains(newer, best)
-	if !isRecommended {
-		best = slices.MaxFunc(newer, Compare)
-	}
-
-	other, err := s.Sibling(r, v, best)
-	if err != nil || other.State() == Removed || !isRecommended && other.Refusal == nil {
+	other, err := s.Sibling(r, v, slices.MaxFunc(newer, Compare))
+	if err != nil || other.State() == Removed || other.Refusal == nil {
 		return nil
 	}
 	return other

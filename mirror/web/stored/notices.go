@@ -10,8 +10,8 @@ import (
 	"golang.org/x/mod/semver"
 
 	"modmirror/mirror/artifact/gomod"
-	"modmirror/mirror/artifact/modquery"
 	"modmirror/mirror/base/printable"
+	"modmirror/mirror/fetch/choose"
 )
 
 // Notices are the deprecation and the retractions that the author of a module has declared
@@ -43,11 +43,11 @@ func (n *Notices) Retraction(version string) (reason string, ok bool) {
 	return "", true
 }
 
-// noticesOf returns the notices of a module, from the go.mod files that latest names.
-func (s *Modules) noticesOf(r *http.Request, path string, latest modquery.Latest) *Notices {
-	n := *s.noticesIn(r, module.Version{Path: path, Version: latest.Retracting})
-	if latest.Deprecating != latest.Retracting {
-		n.Deprecated = s.noticesIn(r, module.Version{Path: path, Version: latest.Deprecating}).Deprecated
+// noticesOf returns the notices of a module, from the go.mod files that from names.
+func (s *Modules) noticesOf(r *http.Request, path string, from choose.PageVersions) *Notices {
+	n := *s.noticesIn(r, module.Version{Path: path, Version: from.Retracting})
+	if from.Deprecating != from.Retracting {
+		n.Deprecated = s.noticesIn(r, module.Version{Path: path, Version: from.Deprecating}).Deprecated
 	}
 	return &n
 }

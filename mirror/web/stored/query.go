@@ -5,7 +5,6 @@ import (
 	"errors"
 	"net/http"
 	"path"
-	"slices"
 	"strings"
 	"time"
 
@@ -44,8 +43,7 @@ func (s *Modules) Resolve(r *http.Request, importPath, query string) (string, er
 	return "", artifact.NotExist("no stored module has %s@%s", importPath, query)
 }
 
-// resolveIn resolves a query within one module. It tries the versions that have a zip, then all
-// stored versions, and finally the upstream.
+// resolveIn resolves a query within one module. It tries the stored versions, and then the upstream.
 func (s *Modules) resolveIn(r *http.Request, modulePath, query string) (string, error) {
 	all, err := s.Versions(r, modulePath, AllStored)
 	if err != nil {
@@ -55,17 +53,9 @@ func (s *Modules) resolveIn(r *http.Request, modulePath, query string) (string, 
 		return "", artifact.NotExist("no version of %s is stored", modulePath)
 	}
 
-	withZip, err := s.Versions(r, modulePath, OnlyWithZip)
-	if err != nil {
-		return "", err
-	}
-
-	for _, versions := range [][]string{withZip, slices.Clone(all)} {
-		versions = slices.DeleteFunc(versions, func(version string) bool { return !matchesQuery(version, query) })
-		if len(versions) > 0 {
-			latest, err := s.Latest(r.Context(), modulePath, all, versions)
-			return latest.Version, err
-		}
+	offer, err := s.Offer(r, modulePath, func(version string) bool { return matchesQuery(version, query) })
+	if err != nil || offer.Shown != "" {
+		return offer.Shown, err
 	}
 	return s.config.Node.Query(r, module.Version{Path: modulePath, Version: query})
 }

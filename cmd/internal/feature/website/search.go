@@ -13,7 +13,6 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/artifact/modquery"
 	"modmirror/mirror/guard"
 	"modmirror/mirror/guard/advisory"
 	"modmirror/mirror/web/browse/index"
@@ -92,8 +91,8 @@ func (c indexCatalog) IsPrivate(man artifact.Manifest) bool {
 
 func (c indexCatalog) PrivateEpoch() uint64 { return c.config.Private.Epoch() }
 
-func (c indexCatalog) Latest(ctx context.Context, path string, stored, candidates []string) (modquery.Latest, error) {
-	return c.config.Mirror.Viewer().Latest(ctx, path, stored, candidates)
+func (c indexCatalog) Latest(ctx context.Context, path string, stored, candidates []string) (string, error) {
+	return c.config.Mirror.Viewer().BestStored(ctx, path, stored, candidates)
 }
 
 // RulesEpoch adds the end of the next waiver, which the guard's epoch does not show.

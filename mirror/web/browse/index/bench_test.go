@@ -79,10 +79,8 @@ func (g generated) Open(_ context.Context, ref artifact.Ref) (File, error) {
 	}{bytes.NewReader(g.file(id/2-1, id%2 == 1)), io.NopCloser(nil)}, nil
 }
 
-func (generated) Latest(_ context.Context, path string, stored, candidates []string) (modquery.Latest, error) {
-	s := modquery.Stored{Path: path, Tagged: stored, Offered: stored, IsHarmful: func(string) bool { return false }}
-	s.GoMod = func(string) (modquery.GoMod, bool) { return modquery.GoMod{Exists: true}, true }
-	return s.Latest(candidates), nil
+func (generated) Latest(_ context.Context, path string, _, candidates []string) (string, error) {
+	return modquery.Newest(path, candidates).Version, nil
 }
 
 func (generated) TagsEpoch(string) uint64                              { return 0 }

@@ -37,7 +37,6 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/artifact/modquery"
 )
 
 // Catalog is the part of the node's catalog that the index follows.
@@ -59,7 +58,7 @@ type Catalog interface {
 	// PrivateEpoch returns a number that changes when the results of IsPrivate may change.
 	PrivateEpoch() uint64
 	// Latest returns the candidate that the go command would select among the stored versions.
-	Latest(ctx context.Context, path string, stored, candidates []string) (modquery.Latest, error)
+	Latest(ctx context.Context, path string, stored, candidates []string) (string, error)
 	// RulesEpoch returns a number that changes whenever an allowed version may have become refused.
 	RulesEpoch(ctx context.Context) uint64
 	// TagsEpoch returns a number that increases whenever a tag of a private module is deleted, or

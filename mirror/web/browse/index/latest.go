@@ -28,7 +28,7 @@ func (x *Index) latestAmong(ctx context.Context, e *entry, isCandidate func(*ver
 	if err != nil {
 		return nil, false, err
 	}
-	return candidates[slices.Index(names, latest.Version)], latest.Version == modquery.Newest(e.path, names).Version, nil
+	return candidates[slices.Index(names, latest)], latest == modquery.Newest(e.path, names).Version, nil
 }
 
 func namesOf(versions []*version) []string {

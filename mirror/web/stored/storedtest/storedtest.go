@@ -9,7 +9,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"errors"
+	"fmt"
 	"maps"
 	"net/http"
 	"slices"
@@ -22,7 +22,10 @@ import (
 
 	"modmirror/mirror"
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/modfacts"
 	"modmirror/mirror/artifact/modquery"
+	"modmirror/mirror/fetch/choose"
+	"modmirror/mirror/fetch/traits"
 	"modmirror/mirror/web/browse"
 	"modmirror/mirror/web/stored"
 )
@@ -177,16 +180,57 @@ func (f *Fake) Recommended(r *http.Request, path string, listed []string, _ *art
 	return slices.MaxFunc(versions, modquery.CompareLatest), nil
 }
 
-// Latest implements [stored.Viewer].
-func (f *Fake) Latest(_ context.Context, path string, stored, candidates []string) (modquery.Latest, error) {
-	at := func(version string) Version { return f.lookup(module.Version{Path: path, Version: version}) }
+// Offer implements [stored.Viewer].
+func (f *Fake) Offer(r *http.Request, path string, mayShow func(string) bool) (choose.Offer, error) {
+	all, err := f.Versions(r, path, stored.AllStored)
+	if err != nil {
+		return choose.Offer{}, err
+	}
+	withZip, _ := f.Versions(r, path, stored.OnlyWithZip)
+	listed, _ := f.Listed(r, path)
 
-	s := modquery.Stored{Path: path}
-	s.Tagged = slices.DeleteFunc(slices.Clone(stored), func(v string) bool { return at(v).Withdrawn })
-	s.Offered = slices.DeleteFunc(slices.Clone(s.Tagged), func(v string) bool { return at(v).Refusal != nil })
-	s.GoMod = func(v string) (modquery.GoMod, bool) { return modquery.ParseGoMod(path, at(v).Mod), at(v).Mod != nil }
-	s.IsHarmful = func(v string) bool { return errors.As(at(v).Refusal, new(*artifact.RemovedError)) }
-	return s.Latest(candidates), nil
+	return f.choose(choose.View{
+		Want: choose.Page, Path: path,
+		List: &choose.Reply{Listed: listed}, Latest: &choose.Reply{IsAbsent: true},
+		Sets:       map[choose.Set][]string{choose.Published: all, choose.Held: withZip},
+		Candidates: slices.DeleteFunc(slices.Clone(all), func(v string) bool { return mayShow != nil && !mayShow(v) }),
+	}), nil
+}
+
+// BestStored is like [mirror.Viewer.BestStored].
+func (f *Fake) BestStored(path string, all, candidates []string) string {
+	sets := map[choose.Set][]string{choose.Published: all, choose.Held: nil}
+	return f.choose(choose.View{Want: choose.BestStored, Path: path, Sets: sets, Candidates: candidates}).Shown
+}
+
+// choose completes a view, and returns its offer.
+func (f *Fake) choose(view choose.View) choose.Offer {
+	versions := view.Sets[choose.Published]
+	if view.List != nil {
+		versions = slices.Concat(versions, view.List.Listed)
+	}
+
+	var rules choose.Rules
+	var news modfacts.News
+	for _, name := range versions {
+		v := f.lookup(module.Version{Path: view.Path, Version: name})
+		choose.Put(&rules.Rulings, name, choose.Ruling{IsDenied: v.Refusal != nil})
+		choose.Put(&rules.Checks, name, choose.Verdict{Err: v.Refusal, IsRefusal: v.Refusal != nil})
+		choose.Put(&view.GoMods, name, choose.GoMod{GoMod: modquery.ParseGoMod(view.Path, v.Mod), IsFinal: v.Mod != nil})
+		if v.Withdrawn && !slices.Contains(news.Untagged, name) {
+			news.Untagged = append(news.Untagged, name)
+		}
+	}
+
+	view.Source = &traits.Traits{CanBeAsked: true, IsPublic: true, HasFacts: true}
+	view.Client.CachedOnly = true
+	view.Facts, view.Rules = new(modfacts.Facts{}.After(news)), map[string]*choose.Rules{"": &rules}
+
+	offer, need := choose.Choose(view)
+	if need.Kind != choose.Nothing {
+		panic(fmt.Sprintf("the fake does not supply %+v", need))
+	}
+	return offer
 }
 
 // Status implements [stored.Viewer].

@@ -147,7 +147,8 @@ func (d *refusedPage) findAllowed(v *pageState) error {
 	storedVersions, err := v.config.Stored.Versions(v.r, path, onlyWithZip)
 	listed, listErr := v.config.Stored.Listed(v.r, path)
 	newest, newestErr := v.config.Stored.Recommended(v.r, path, listed, refusal)
-	if err := errors.Join(err, listErr, newestErr); err != nil {
+	found, findErr := v.config.Stored.Find(v.r, d.Module)
+	if err := errors.Join(err, listErr, newestErr, findErr); err != nil {
 		return err
 	}
 	if newest != d.Module.Version {
@@ -162,12 +163,15 @@ func (d *refusedPage) findAllowed(v *pageState) error {
 		if len(d.Allowed) == maxAllowed {
 			break
 		}
-		rules, err := v.refusals(module.Version{Path: path, Version: version}, lookUp)
-		if version == d.Module.Version {
+		if _, isRetracted := found.Notices.Retraction(version); isRetracted || version == d.Module.Version {
 			continue
 		}
+
+		rules, err := v.refusals(module.Version{Path: path, Version: version}, lookUp)
+		isOlder := d.Newest != "" && modquery.CompareLatest(version, d.Newest) < 0
+		isOffered := version == d.Newest || isOlder && slices.Contains(found.Offered, version)
 		switch {
-		case err == nil && len(rules) == 0 && d.Newest != "" && modquery.CompareLatest(version, d.Newest) <= 0:
+		case err == nil && len(rules) == 0 && isOffered:
 			d.Allowed = append(d.Allowed, version)
 		case errors.Is(err, guard.ErrAgeUnknown) && len(rules) == 1 && len(d.Unknown) < maxAllowed:
 			d.Unknown = append(d.Unknown, version)
