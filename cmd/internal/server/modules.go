@@ -77,7 +77,8 @@ func (n *Node) openModules() (err error) {
 	n.later.modules = m.Parts
 	n.upkeep.collector, n.upkeep.syncer, n.upkeep.scrubber = m.Collector, m.Syncer, m.Syncer.Scrubber()
 	catalogID := c.Syncer.Node + " " + c.Syncer.Databases
-	n.parts.onRun(m.Licences.Run, func(ctx context.Context) { m.Fetcher.StoreMissingMods(ctx, catalogID, n.isLeader) })
+	n.parts.onRun(m.Licences.Run, m.Filter.StoreListed,
+		func(ctx context.Context) { m.Fetcher.StoreMissingMods(ctx, catalogID, n.isLeader) })
 	m.repacked = newRepacked(n)
 	return nil
 }

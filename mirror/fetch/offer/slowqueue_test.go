@@ -3,6 +3,7 @@ package offer_test
 import (
 	"fmt"
 	"net/http"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -65,6 +66,60 @@ func TestListsOfABotGoThroughASlowQueue(t *testing.T) {
 		}
 		time.Sleep(10 * time.Second)
 		wantStoredGoMods(t, g, releases, 30)
+	})
+}
+
+// storeListed runs the search of a node's catalog until the test ends.
+func storeListed(t *testing.T, g *rig.Rig) {
+	var running sync.WaitGroup
+	running.Go(func() { g.Parts.Filter.StoreListed(t.Context()) })
+	t.Cleanup(running.Wait)
+}
+
+func TestRestartForgetsNoListedGoMod(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := rig.New(t)
+		releases := newReleases(g, 12)
+		listAll(g, releases)
+		wantStoredGoMods(t, g, releases, 4)
+		unlisted := g.Add("example.com/hello@v1.1.0\n-- a.go --\npackage a\n")
+		g.Want(rig.ModPath("hello"), 200, "")
+
+		if err := g.Mirror.Close(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		g.Start()
+		storeListed(t, g)
+		wantStoredGoMods(t, g, releases, 8)
+
+		time.Sleep(25 * time.Second)
+		wantStoredGoMods(t, g, releases, 10)
+		time.Sleep(time.Hour)
+		wantStoredGoMods(t, g, releases, 12)
+		wantStoredGoMods(t, g, []module.Version{unlisted}, 0)
+	})
+}
+
+func TestFullQueueForgetsNoListedGoMod(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := rig.New(t, func(c *rig.Setup) { c.MaxQueue = 8 })
+		storeListed(t, g)
+		releases := newReleases(g, 12)
+		listAll(g, releases)
+
+		time.Sleep(time.Hour)
+		wantStoredGoMods(t, g, releases, 12)
+	})
+}
+
+func TestRestartStoresNoPrivateTag(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g, _ := rig.NewTagRig(t, nil)
+		g.WantTags("v1.8.0", "v1.90.0")
+
+		storeListed(t, g)
+		time.Sleep(time.Hour)
+		wantStoredGoMods(t, g, []module.Version{{Path: rig.SecretV.Path, Version: "v1.90.0"}}, 0)
 	})
 }
 

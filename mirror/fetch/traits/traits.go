@@ -55,6 +55,9 @@ type Traits struct {
 	SendsPushes bool
 }
 
+// IsServed is false for a private module that has no source here.
+func (t *Traits) IsServed() bool { return t.IsPublic || t.ComputesSums }
+
 // Config has the settings from which a [Table] is made.
 type Config struct {
 	Private *private.List // if nil, all modules are public
