@@ -69,6 +69,37 @@ func TestLostListCausesNoDowngrade(t *testing.T) {
 	}
 }
 
+func TestEmptyListWithoutLatestIsAnOutage(t *testing.T) {
+	for name, c := range map[string]struct {
+		latestStatus int
+		latest, list string
+	}{
+		"the source has no @latest":     {404, "", "v1.0.0 v1.1.0"},
+		"its @latest fails":             {503, "", "v1.0.0 v1.1.0"},
+		"the author has deleted a tag":  {200, `{"Version":"v0.0.0-20200101000000-0123456789ab"}`, "v1.0.0"},
+		"another mirror refuses it all": {403, "", "v1.0.0"},
+	} {
+		rig.RunInBubble(t, name, func(t *testing.T) {
+			g := newOutdated(t)
+			g.Want(rig.LibZip, 200, "")
+			g.Lists(rig.LibPath, "v1.0.0 v1.1.0")
+
+			time.Sleep(time.Hour)
+			g.Up.Status(rig.LibPath+"@v/list", 200, "")
+			g.Up.Status(rig.LibPath+"@v/v1.1.0.zip", 404, "")
+			g.Up.Status(rig.LibPath+"@latest", c.latestStatus, c.latest)
+			for range 2 { // the second round would follow a refresh that has replaced the last list
+				g.Lists(rig.LibPath, c.list)
+				time.Sleep(time.Hour)
+			}
+
+			g.Up.Heal()
+			g.Lib("v1.2.0")
+			g.Lists(rig.LibPath, "v1.0.0 v1.1.0 v1.2.0")
+		})
+	}
+}
+
 func TestLostLatestOfAModuleWithoutTagsCausesNoDowngrade(t *testing.T) {
 	for _, status := range []int{200, 404} {
 		rig.RunInBubble(t, http.StatusText(status), func(t *testing.T) {
