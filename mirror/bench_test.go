@@ -10,7 +10,11 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"golang.org/x/mod/module"
+
 	"modmirror/mirror"
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/auth/private"
 	"modmirror/mirror/fetch/fetchtest"
 	"modmirror/mirror/mirrortest"
 	"modmirror/mirror/mirrortest/rig"
@@ -31,11 +35,16 @@ func benchmarkServe(b *testing.B, path string, more ...string) {
 	zip, mod := up.Sums(m)
 	sums := &fetchtest.Checksums{}
 	sums.Set(m, zip, mod)
-	store, err := store.Open(b.TempDir())
-	if err != nil {
+	upstream := &fetchtest.Proxies{URLs: []string{up.URL()}}
+	benchmarkRequest(b, rig.Setup{Config: fetchtest.Config{Index: fetchtest.NewMemIndex(), Upstream: upstream, Checksums: sums}}, path)
+}
+
+func benchmarkRequest(b *testing.B, c rig.Setup, path string) {
+	var err error
+	if c.Store, err = store.Open(b.TempDir()); err != nil {
 		b.Fatal(err)
 	}
-	mir, err := rig.Assemble(rig.Setup{Config: fetchtest.Config{Index: fetchtest.NewMemIndex(), Upstream: &fetchtest.Proxies{URLs: []string{up.URL()}}, Checksums: sums, Store: store}})
+	mir, err := rig.Assemble(c)
 	if err != nil {
 		b.Fatal(err)
 	}
@@ -54,6 +63,48 @@ func BenchmarkServeMod(b *testing.B)  { benchmarkServe(b, rig.HelloPath+"v1.0.0.
 func BenchmarkServeInfo(b *testing.B) { benchmarkServe(b, rig.HelloPath+"v1.0.0.info") }
 func BenchmarkServeList(b *testing.B) { benchmarkServe(b, rig.HelloPath+"list") }
 func BenchmarkServeZip(b *testing.B)  { benchmarkServe(b, rig.HelloPath+"v1.0.0.zip") }
+
+// BenchmarkLongList requests a cached list of 5,000 versions, of which every tenth is stored.
+func BenchmarkLongList(b *testing.B) {
+	const path = "example.com/long"
+	for _, name := range []string{"public", "private", "removal", "own database"} {
+		b.Run(name, func(b *testing.B) {
+			index, source := fetchtest.NewMemIndex(), &rig.Lister{}
+			var versions []string
+			for i := range 5000 {
+				versions = append(versions, rig.NthTag(i))
+			}
+			index.Edit(func(s *fetchtest.IndexState) {
+				for i := 9; i < len(versions); i += 10 {
+					mv, ref := module.Version{Path: path, Version: versions[i]}, artifact.RefOf([]byte("module "+path+"\n"))
+					s.Manifests[mv] = artifact.Manifest{Module: mv, Mod: ref, Zip: ref}
+					s.Inlined[ref.Digest] = []byte("module " + path + "\n")
+				}
+			})
+			source.List, source.LatestInfo = string(artifact.FormatList(versions)), `{"Version":"v1.4999.0"}`
+
+			c := rig.Setup{Config: fetchtest.Config{Index: index, Upstream: source, Checksums: &fetchtest.Checksums{}}}
+			var err error
+			switch name {
+			case "private":
+				c.Private, err = private.New(private.Entry{Match: path, Served: true, Anyone: true, Kind: private.FromGit})
+				for i := 9; i < len(versions); i += 10 {
+					index.MarkPrivate(module.Version{Path: path, Version: versions[i]})
+				}
+			case "removal":
+				removal := &fetchtest.OneRemoval{Module: module.Version{Path: path, Version: versions[0]}}
+				removal.Toggle()
+				c.Removals = removal
+			case "own database":
+				c.OwnSumDB = &rig.SignedVersions{}
+			}
+			if err != nil {
+				b.Fatal(err)
+			}
+			benchmarkRequest(b, c, "/"+path+"/@v/list")
+		})
+	}
+}
 
 // BenchmarkServeZipFile is for a zip that is not kept in memory.
 func BenchmarkServeZipFile(b *testing.B) { benchmarkServe(b, rig.HelloPath+"v1.0.0.zip", noise()) }
