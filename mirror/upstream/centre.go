@@ -54,7 +54,7 @@ func OpenCentre(rawURL string, bearer func() string, modules *private.List, c Co
 
 // addCentreHeaders tells the centre what the URL of a request does not show.
 func addCentreHeaders(h http.Header, q request) {
-	if strings.HasSuffix(q.path, "/@latest") || q.kind == "list" && !q.forGo {
+	if q.kind == "latest" || q.kind == "list" && !q.forGo {
 		h.Set(artifact.TaggedHeader, "true")
 	}
 	if q.kind == "query" {

@@ -153,3 +153,25 @@ func TestErrorCodesReachEdge(t *testing.T) {
 		t.Errorf("got %v with codes %q, want no-zip", err, artifact.CodesOf(err))
 	}
 }
+
+func TestOnlyTheQueryLatestAsksTheCentreForItsCommit(t *testing.T) {
+	for query, op := range map[string]artifact.Op{"": artifact.OpLatest, "latest": artifact.OpQuery} {
+		centre := roundTrip(func(r *http.Request) (*http.Response, error) {
+			isTagged := r.Header.Get(artifact.TaggedHeader) != ""
+			if r.URL.Path != "/example.com/m/@latest" || isTagged != (op == artifact.OpLatest) {
+				t.Errorf("the query %q requests %s with the header %v", query, r.URL.Path, r.Header)
+			}
+			return &http.Response{StatusCode: 200, ContentLength: -1, Body: io.NopCloser(strings.NewReader(`{"Version":"v1.0.0"}`))}, nil
+		})
+		_, r, err := OpenCentre("https://a.example", func() string { return "" }, new(private.List), Config{Transport: centre})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer r.Close()
+
+		q := artifact.Question{Op: op, Module: module.Version{Path: "example.com/m", Version: query}}
+		if _, err := r.Ask(t.Context(), q); err != nil {
+			t.Errorf("the query %q fails: %v", query, err)
+		}
+	}
+}

@@ -247,10 +247,12 @@ func requestFor(q artifact.Question) (request, error) {
 	req := request{limit: artifact.MaxInfo, rejectHTML: true, module: module.Version{Path: q.Module.Path}}
 
 	var file string
-	switch q.Op {
-	case artifact.OpList:
+	switch {
+	case q.Op == artifact.OpQuery && q.Module.Version == "latest": // unlike OpLatest, it asks for no tag
+		req.kind, file = "query", "/@latest"
+	case q.Op == artifact.OpList:
 		req.kind, req.limit, req.forGo, file = "list", maxList, q.ForGo, "/@v/list"
-	case artifact.OpLatest:
+	case q.Op == artifact.OpLatest:
 		req.kind, file = "latest", "/@latest"
 	default:
 		query, err := module.EscapeVersion(q.Module.Version)

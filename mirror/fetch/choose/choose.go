@@ -34,7 +34,7 @@ var steps = [...][]func(*chooser){
 		(*chooser).replaceUnstored,      // storedonly.go: NoZip
 		(*chooser).replaceUndeliverable, // outage.go: Unavailable
 		(*chooser).checkAccess,          // access.go
-		(*chooser).replaceRefused,       // latest.go: as omitRefused
+		(*chooser).replaceRefused,       // latest.go: as omitRefused, and TagsRefused
 	},
 	Existing:     {(*chooser).takeExisting},
 	Allowed:      {(*chooser).takeCandidates, (*chooser).omitRefused},
@@ -120,6 +120,7 @@ const (
 	Refused     Reason = "refused"       // by the policy, a removal or a malware block
 	TooYoung    Reason = "too-young"     // it is in its cooldown, or its age is unknown
 	WaitingFix  Reason = "waiting-fix"   // a security fix whose requirements are in their cooldown
+	TagsRefused Reason = "tags-refused" // it is a commit that would stand in for refused tags
 	Relicensed  Reason = "relicensed"    // it lies beyond a change to a refused licence
 )
 

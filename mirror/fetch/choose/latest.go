@@ -42,6 +42,10 @@ func (j *judge) allowedLatest(version string, isReplaced bool) (replacement stri
 		return "", Verdict{Err: err, IsRefusal: true}
 	}
 
+	if tagRefusal := j.refusalOfAllTags(version); tagRefusal.Err != nil {
+		return j.newestOr(tagRefusal)
+	}
+
 	ruling := j.ruling(version)
 	isSuspect := ruling.Licence.IsUnread && !j.rules.IsFilteredByCentre && j.hasRefusedLicence()
 	if ruling.IsExemptFix && !j.cachedOnly && !j.rules.TriedFixes[version] {
@@ -64,14 +68,50 @@ func (j *judge) allowedLatest(version string, isReplaced bool) (replacement stri
 		}
 	}
 
+	return j.newestOr(verdict) // if no rule refuses it, a withheld version may have no alternative
+}
+
+// newestOr returns the newest allowed version, or else the given verdict.
+func (j *judge) newestOr(verdict Verdict) (string, Verdict) {
 	newest, err := j.newestAllowed()
 	switch {
 	case err != nil:
 		return "", Verdict{Err: err}
 	case newest == "":
-		return "", verdict // if no rule refuses it, a withheld version has no alternative
+		return "", verdict
 	}
 	return newest, Verdict{}
+}
+
+// refusalOfAllTags returns the refusal of the newest tag, if latest is a commit and the rules leave no tag
+// in the list. A later commit probably has the same files, and no client has asked for it. So only a
+// stored commit may stand in for the tags.
+func (j *judge) refusalOfAllTags(latest string) Verdict {
+	if !module.IsPseudoVersion(latest) || j.rules.IsFilteredByCentre { // an edge's source has decided that
+		return Verdict{}
+	}
+
+	j.readHeld()
+	tags := j.existingWithOwnPath()
+	if len(tags) == 0 || j.isBlocked() {
+		return Verdict{}
+	}
+
+	allowed, err := j.allowed(tags)
+	if len(allowed) > 0 || j.isBlocked() {
+		return Verdict{}
+	}
+	if err != nil {
+		return Verdict{Err: err}
+	}
+
+	for _, rules := range []*judge{j, j.ownPath} {
+		if rules != nil && rules.check(j.newest(tags)).IsRefusal {
+			j.record(latest, TagsRefused)
+			return rules.check(j.newest(tags))
+		}
+	}
+	return Verdict{}
 }
 
 // recommend selects the version that the mirror advises, under the rules for the path and its alias.
@@ -83,11 +123,7 @@ func (c *chooser) recommend() {
 
 // newestAllowed returns the version that the go command selects from the allowed list, or "".
 func (j *judge) newestAllowed() (string, error) {
-	list := j.existing(part(j.chooser, j.List, j.lookup(NeedList)))
-	if j.aliasPath != "" {
-		j.ownPath = j.newJudge("")
-		j.ownPath.lookupErr, j.ownPath.optionalErr = j.lookupErr, j.optionalErr
-	}
+	list := j.existingWithOwnPath()
 	if j.isBlocked() {
 		return "", nil
 	}
@@ -102,6 +138,17 @@ func (j *judge) newestAllowed() (string, error) {
 		return "", err
 	}
 	return j.selectLatest(allowed), nil
+}
+
+// existingWithOwnPath returns the list from which an @latest is chosen. If j has the rules for an alias,
+// it makes j apply those for the module's own path too.
+func (j *judge) existingWithOwnPath() []string {
+	list := j.existing(part(j.chooser, j.List, j.lookup(NeedList)))
+	if j.aliasPath != "" && j.ownPath == nil {
+		j.ownPath = j.newJudge("")
+		j.ownPath.lookupErr, j.ownPath.optionalErr = j.lookupErr, j.optionalErr
+	}
+	return list
 }
 
 // selectLatest returns the version that the go command selects from a list, which must not be empty.

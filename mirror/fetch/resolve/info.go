@@ -8,6 +8,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/modquery"
 	"modmirror/mirror/base/flight"
 	"modmirror/mirror/base/retry"
 	"modmirror/mirror/fetch/health"
@@ -69,6 +70,12 @@ func (r *Resolver) isReplaceable(req artifact.Request, got result) bool {
 // waiting since arrived.
 func (r *Resolver) Head(ctx context.Context, path string, tagged *Answer, arrived time.Time) *Answer {
 	req := artifact.Request{Op: artifact.OpQuery, Module: module.Version{Path: path, Version: "HEAD"}}
+
+	// A primary mirror sends a commit for a module without tags, and also in place of refused tags. Only
+	// its own @latest tells these apart.
+	if r.Source(path).IsRelay && module.IsPseudoVersion(tagged.Latest) {
+		req.Module.Version = modquery.LatestQuery
+	}
 	if tagged.Staleness.IsFromOutage() {
 		return cmp.Or(r.responses.lastQuery(ctx, req.Module), tagged)
 	}
