@@ -118,6 +118,7 @@ func resolverConfig(n *Node) resolve.Config {
 		Sync:         n.syncUploads,
 		Direct:       n.sources.upstream.IsDirect(),
 		IsEdge:       !n.role.isPrimary,
+		IsFollower:   n.role.isPrimary && n.config.Follow.URL != "",
 		ExtraWait:    n.role.extraWait,
 		TakesUploads: n.role.takesUploads,
 		CheckAbsent:  n.replica.Histories.CheckAbsent,

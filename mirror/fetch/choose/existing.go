@@ -23,7 +23,8 @@ func (c *chooser) existing(list Reply) []string {
 	if c.Source.IsCatalog {
 		return union(filter(c.uploads(), func(v string) bool { return !module.IsPseudoVersion(v) }))
 	}
-	if len(list.Unlisted) == 0 || c.Source.CanBeAsked && len(c.facts().Untagged) == 0 {
+	mayLackRetractions := !c.Source.CanBeAsked || c.Source.OmitsRetracted
+	if len(list.Unlisted) == 0 || !mayLackRetractions && len(c.facts().Untagged) == 0 {
 		return list.Versions
 	}
 
@@ -34,7 +35,12 @@ func (c *chooser) existing(list Reply) []string {
 	if c.isBlocked() {
 		return nil
 	}
-	return union(list.Listed, held)
+
+	all := union(list.Listed, held)
+	if c.Source.OmitsRetracted { // a held version must not return if the source omits it as retracted
+		all = c.withoutRetracted(all, c.unlistedRetractions(list.Listed, held))
+	}
+	return all
 }
 
 // uploads returns the held versions of an uploaded module. The retractions of a removed version still

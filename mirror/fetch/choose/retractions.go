@@ -3,6 +3,7 @@ package choose
 import (
 	"slices"
 
+	"golang.org/x/mod/module"
 	"golang.org/x/mod/semver"
 
 	"modmirror/mirror/artifact/gomod"
@@ -13,17 +14,44 @@ import (
 // (go.dev/ref/mod#go-mod-file-retract). If a list omits that version, the mirror must apply its
 // retractions itself.
 
-// unretracted is [chooser.unretractedBy] for the newest version in the source's last list.
+// unretracted applies the retractions of the newest version in the source's last list, and those of a
+// stored go.mod above it.
 func (c *chooser) unretracted(versions []string) []string {
 	if len(versions) == 0 {
 		return versions
 	}
 
 	listed := c.set(LastListed)
+	versions = c.withoutRetracted(versions, c.unlistedRetractions(listed, versions))
 	if len(listed) == 0 {
 		return versions
 	}
 	return c.unretractedBy(modquery.Retracting(c.Path, listed).Version, versions)
+}
+
+// unlistedRetractions returns the retractions of the newest stored version, if it is above the source's
+// list and is not offered. The source may be a mirror that refuses that version. A deleted tag retracts
+// nothing, as with GOPROXY=direct.
+func (c *chooser) unlistedRetractions(listed, offered []string) gomod.Retractions {
+	stored := filter(c.facts().Tagged(c.set(Published)), func(v string) bool { return !module.IsPseudoVersion(v) })
+	if len(stored) == 0 {
+		return nil
+	}
+
+	newest := modquery.Retracting(c.Path, slices.Concat(listed, stored)).Version
+	if slices.Contains(listed, newest) || slices.Contains(offered, newest) {
+		return nil
+	}
+	return c.stored(newest).GoMod.Retract
+}
+
+// withoutRetracted omits the retracted versions, unless none would remain. Even a pinned "go install" fails
+// if it finds no latest version.
+func (c *chooser) withoutRetracted(versions []string, retractions gomod.Retractions) []string {
+	if !slices.ContainsFunc(versions, func(v string) bool { return !retractions.Contains(v) }) {
+		return versions
+	}
+	return c.omit(versions, Retracted, retractions.Contains)
 }
 
 // unretractedBy omits the stored versions that the stored go.mod of newest retracts, unless none would
@@ -39,17 +67,14 @@ func (c *chooser) unretractedBy(newest string, versions []string) []string {
 		return versions // the go command reads that go.mod itself
 	}
 
-	isRetracted := stored.GoMod.Retract.Contains
-	if isRetracted(newest) {
+	if stored.GoMod.Retract.Contains(newest) {
 		return append(slices.Clip(versions), newest)
 	}
-	if !slices.ContainsFunc(versions, func(v string) bool { return !isRetracted(v) }) {
-		return versions
-	}
-	return c.omit(versions, Retracted, isRetracted)
+	return c.withoutRetracted(versions, stored.GoMod.Retract)
 }
 
-// hiddenRetractions returns the retractions of the newest version, if the rules hide that version.
+// hiddenRetractions returns the retractions of the newest version, if the rules hide that version. It
+// returns none if no version would remain.
 func (j *judge) hiddenRetractions(versions []string) gomod.Retractions {
 	// Neither +incompatible versions nor toolchains can declare retractions.
 	newest := j.newest(filter(versions, func(v string) bool { return semver.Build(v) == "" && j.release(v) == v }))
@@ -67,7 +92,20 @@ func (j *judge) hiddenRetractions(versions []string) gomod.Retractions {
 
 	found := j.goMod(newest, j.lookupErr == nil)
 	j.noteLookup(found.Err)
+
+	remains := func(v string) bool { return !found.Retract.Contains(v) && !j.isKnownHidden(v) }
+	if len(found.Retract) == 0 || !slices.ContainsFunc(versions, remains) {
+		return nil
+	}
 	return found.Retract
+}
+
+// isKnownHidden reports whether local data shows that the rules hide a version.
+func (j *judge) isKnownHidden(version string) bool {
+	ruling := j.ruling(version)
+	isRefused := ruling.IsDenied || j.licence(version).IsRefused || j.relicensed[version]
+	isWaiting := ruling.IsWaitingFix && !j.Client.TakesWaitingFixes
+	return isRefused || isWaiting || ruling.MayHold && j.check(version).IsRefusal
 }
 
 // goMod describes the go.mod of a version. A file that is missing, or that may not be fetched, retracts

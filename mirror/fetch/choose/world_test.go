@@ -23,7 +23,7 @@ const (
 
 // The words of offers.txt, whose head explains them.
 var (
-	moduleWords  = strings.Fields("git uploads offline down no-quorum own-sumdb cannot-sign package moved no-access")
+	moduleWords  = strings.Fields("git uploads offline follower down no-quorum own-sumdb cannot-sign package moved no-access")
 	versionWords = strings.Fields("listed mod zip latest untagged unsigned new-repository denied removed alias-denied " +
 		"old young age-fails fix waiting-fix licence-ok licence-bad licence-known-bad centre-retracts")
 )
@@ -81,7 +81,9 @@ func (w *world) source(t *testing.T) *traits.Traits {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return traits.NewTable(traits.Config{Private: list, TakesUploads: list.IsFromUploads, IsOffline: w.is("offline")}).Of(path)
+	return traits.NewTable(traits.Config{
+		Private: list, TakesUploads: list.IsFromUploads, IsOffline: w.is("offline"), IsFollower: w.is("follower"),
+	}).Of(path)
 }
 
 // choose supplies needs until there is an offer. It returns those that cost a request or a wait, and the

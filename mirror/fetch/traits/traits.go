@@ -26,6 +26,9 @@ type Traits struct {
 	IsCatalog bool
 	// IsRelay is true if the source is a primary mirror. That has made the waits and checks already.
 	IsRelay bool
+	// OmitsRetracted is true if the source is a mirror with a policy of its own. Its lists lack a version
+	// that it refuses, and those that this version retracts.
+	OmitsRetracted bool
 
 	// IsPublic is true if any host may learn the module's name, and a fetch makes nothing permanent.
 	IsPublic bool
@@ -64,9 +67,10 @@ type Config struct {
 	// TakesUploads reports whether a module's versions are uploaded to this cluster. It may be nil.
 	TakesUploads func(path string) bool
 
-	IsDirect  bool // public modules come from their git hosts
-	IsEdge    bool
-	IsOffline bool
+	IsDirect   bool // public modules come from their git hosts
+	IsEdge     bool
+	IsFollower bool
+	IsOffline  bool
 
 	ListTTL, NotFoundTTL time.Duration
 	FirstHandTTL         time.Duration // if not zero, the ListTTL for git and uploads
@@ -127,7 +131,7 @@ func NewTable(c Config) *Table {
 
 // row adapts the traits of a kind of source to the node's role.
 func (c Config) row(t Traits) *Traits {
-	t.CanBeAsked = !c.IsOffline
+	t.CanBeAsked, t.OmitsRetracted = !c.IsOffline, c.IsFollower
 	if c.IsEdge { // the primary's lists also lack the refused versions, so only their notes show a deleted tag
 		t.IsRelay, t.MayLoseLists, t.ListsAllTags = true, false, false
 	}
