@@ -356,7 +356,8 @@ func TestBundleListsAndWishes(t *testing.T) {
 	for _, v := range []string{"v1.0.0", "v1.1.0"} {
 		g.Add(path + "@" + v + "\n-- go.mod --\nmodule " + path + "\n")
 	}
-	g.Add(path + "@v1.2.0\n-- go.mod --\nmodule " + path + "\nretract v1.1.0\n")
+	// Its missing dependency keeps the export from adding this version.
+	g.Add(path + "@v1.2.0\n-- go.mod --\nmodule " + path + "\nretract v1.1.0\nrequire example.com/gone v1.0.0\n")
 	g.Start()
 	g.WantContains(g.export(exitOK, "b.tar", path+"@v1.0.0", path+"@v1.1.0"),
 		"versions: 3, of which 0 private and 1 without a zip")

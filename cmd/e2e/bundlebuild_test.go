@@ -45,7 +45,5 @@ func TestBundleOfTool(t *testing.T) {
 	g.export(exitOK, "undone", removed.String(), "--with-private", "*", "--with-rules")
 	importBundle(exitOK, g.file("undone"), g.keyFlag())
 	g.WantStatus(inner, zipAt(removed), http.StatusOK)
-	if list := g.WantStatus(inner, "/"+lib+"/@v/list", http.StatusOK); list != "v1.1.0\n" {
-		t.Errorf("the list inside is %q", list)
-	}
+	g.wantList(inner, lib, "v1.0.0", "v1.1.0", "v1.2.0") // the last one retracts the first
 }

@@ -41,7 +41,8 @@ mirror loads it with modmirror import.
 Name builds as for modmirror warm: go.sum files, checkouts, lists of versions, or what you type
 after go install. The mirror fetches missing modules and toolchains.
 --since adds all versions that it has stored after an earlier export.
-Each module comes with its whole version list and its retractions. For a refused version, only the
+Each module comes with its whole version list and its retractions. A retracted version comes with
+the version that retracts it, and with that one's dependencies. For a refused version, only the
 go.mod is exported. Private versions are left out unless --with-private names them. A module that
 matches your GOPRIVATE or GONOPROXY is left out unless the mirror serves it as a private module.
 Every bundle has the removals and malware blocks of the modules that it may name.

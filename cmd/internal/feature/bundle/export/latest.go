@@ -22,6 +22,25 @@ type latestSearch struct {
 	// hasUntagged is true if a version has lost its tag. If the importer has only such versions, "go
 	// install" needs the go.mod of another one as @latest.
 	hasUntagged bool
+
+	unlisted string   // see [newestUnlisted]
+	held     []string // the versions whose zips the mirror stores
+}
+
+// newestUnlisted returns the newest stored tag if it is above the list, and otherwise "". The list may
+// omit it because a rule refuses it, but its retractions still count.
+func newestUnlisted(path string, listed, stored, untagged []string) string {
+	tags := slices.DeleteFunc(slices.Clone(stored), func(v string) bool {
+		return module.IsPseudoVersion(v) || slices.Contains(untagged, v)
+	})
+	if len(tags) == 0 {
+		return ""
+	}
+
+	if newest := modquery.Retracting(path, slices.Concat(listed, tags)).Version; !slices.Contains(listed, newest) {
+		return newest
+	}
+	return ""
 }
 
 // next returns the version whose go.mod the search reads next, or "" at its end.
@@ -38,6 +57,7 @@ func (s *latestSearch) next() (version string) {
 	candidates := modquery.Candidates{Path: s.path, Versions: s.listed, GoMod: read}
 	latest, _ := modquery.Select(candidates, modquery.LatestQuery)
 	_, _ = read(latest)
+	_, _ = read(s.unlisted)
 	return version
 }
 
@@ -49,7 +69,8 @@ func (r *run) addNextGoMods(ctx context.Context, searches []*latestSearch) ([]*l
 		if v := s.next(); v != "" {
 			mv := module.Version{Path: s.path, Version: v}
 			_, asked := r.selection.wantOf(mv)
-			requests = append(requests, request{Want: bundle.Want{Module: mv, Info: s.fresh && !asked, NoZip: true}})
+			needsInfo := s.fresh && !asked && v != s.unlisted
+			requests = append(requests, request{Want: bundle.Want{Module: mv, Info: needsInfo, NoZip: true}})
 			open[s.path] = s
 		}
 	}
@@ -60,10 +81,13 @@ func (r *run) addNextGoMods(ctx context.Context, searches []*latestSearch) ([]*l
 		if a.Mod != nil { // no build depends on this extra go.mod, so its absence is not reported
 			goMod = modquery.ParseGoMod(mv.Path, a.Mod)
 		}
-		open[mv.Path].goMods[mv.Version] = goMod
+		s := open[mv.Path]
+		s.goMods[mv.Version] = goMod
 
-		// A private go.mod that was not requested is exported only if it changes a client's result.
-		isNeeded := !a.Private || len(goMod.Retract) > 0 || open[mv.Path].hasUntagged
+		// A private or unlisted go.mod that was not requested is exported only if it changes a client's
+		// result.
+		isReadByClients := mv.Version != s.unlisted && (!a.Private || s.hasUntagged)
+		isNeeded := isReadByClients || len(goMod.Retract) > 0
 		_, asked := r.selection.wantOf(mv)
 		if asked || a.Mod == nil || !isNeeded {
 			return nil
