@@ -10,7 +10,7 @@ type Need struct {
 	Kind     Kind
 	Versions []string // the versions that it is about
 	Set      Set      // for NeedSet
-	Alias    string   // selects the rules
+	Alias    string   // selects the rules; see [View.RulesOf]
 
 	MayFetch bool // for NeedGoMod and NeedLicence: whether the source may be asked
 	// HasFallback is true if the rules allow a stored version. A lookup then gets less time.
@@ -34,7 +34,7 @@ const (
 	NeedLatest     // View.Latest, as it is cached
 	NeedAlias      // View.Aliases
 	NeedReadable   // View.Readable
-	NeedRules      // View.Rules
+	NeedRules      // View.Rules, or View.AliasRules
 	NeedRulings    // Rules.Rulings
 	NeedChecks     // Rules.Checks
 	NeedInfoCheck  // Rules.InfoChecks

@@ -26,7 +26,7 @@ func (c *chooser) omitRefused() {
 	}
 }
 
-// pathAnd returns the keys of [View.Rules] that apply to a module with the given alias.
+// pathAnd returns the arguments of [View.RulesOf] that apply to a module with the given alias.
 func pathAnd(alias string) []string {
 	if alias == "" {
 		return []string{""}
@@ -35,7 +35,7 @@ func pathAnd(alias string) []string {
 }
 
 func (c *chooser) rulesFor(alias string) Rules {
-	return part(c, c.Rules[alias], Need{Kind: NeedRules, Alias: alias})
+	return part(c, c.RulesOf(alias), Need{Kind: NeedRules, Alias: alias})
 }
 
 // judge applies one set of [Rules], and remembers which of its lookups have failed.

@@ -29,8 +29,26 @@ type View struct {
 
 	Access   *Access
 	Aliases  map[string]string  // by stored version: the path of its repository, or "" if that is the module's
-	Rules    map[string]*Rules  // by alias; "" has the rules for the module's own path
+	Rules *Rules // for the module's own path
+	AliasRules map[string]*Rules // by alias
 	Readable map[string]Verdict // by stored version that the client may read: the verdict on its info
+}
+
+// RulesOf returns the rules for an alias, or nil. The alias "" stands for the module's own path.
+func (v *View) RulesOf(alias string) *Rules {
+	if alias == "" {
+		return v.Rules
+	}
+	return v.AliasRules[alias]
+}
+
+// SetRules adds the rules for an alias.
+func (v *View) SetRules(alias string, r *Rules) {
+	if alias == "" {
+		v.Rules = r
+	} else {
+		Put(&v.AliasRules, alias, r)
+	}
 }
 
 // Client says how an offer is used. The zero value is the go command.

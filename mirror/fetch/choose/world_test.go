@@ -182,7 +182,7 @@ func (w *world) supply(t *testing.T, v *choose.View, need choose.Need) (cost str
 		v.Readable = map[string]choose.Verdict{}
 	case choose.NeedRules:
 		hasLicences := len(w.with("licence-ok", "licence-bad", "licence-known-bad")) > 0
-		choose.Put(&v.Rules, need.Alias, &choose.Rules{HasLicenceRule: hasLicences})
+		v.SetRules(need.Alias, &choose.Rules{HasLicenceRule: hasLicences})
 	case choose.NeedWait:
 		v.Outage.HasWaited = true
 		return "a wait"
@@ -195,7 +195,7 @@ func (w *world) supply(t *testing.T, v *choose.View, need choose.Need) (cost str
 }
 
 func (w *world) supplyVersion(t *testing.T, v *choose.View, need choose.Need, version string) (cost string) {
-	rules, isStored := v.Rules[need.Alias], w.has(version, "mod", "zip")
+	rules, isStored := v.RulesOf(need.Alias), w.has(version, "mod", "zip")
 	failsIf := func(word string) error {
 		if w.is(word) {
 			return errors.New(word)

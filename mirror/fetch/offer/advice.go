@@ -91,7 +91,7 @@ func (s *selection) innermostRules(ctx context.Context) (*ruleSet, error) {
 		alias = s.view.Access.Alias
 	}
 
-	if s.view.Rules[alias] == nil {
+	if s.view.RulesOf(alias) == nil {
 		if err := s.loadRules(ctx, alias); err != nil {
 			return nil, err
 		}

@@ -44,7 +44,7 @@ func (s *selection) loadRules(ctx context.Context, alias string) (err error) {
 		IsFilteredByCentre: r.IsFilteredByCentre(), LatestRefusal: r.CheckLatest(),
 	}
 	s.rules = append(s.rules, r)
-	choose.Put(&s.view.Rules, alias, &r.known)
+	s.view.SetRules(alias, &r.known)
 	return nil
 }
 
@@ -64,7 +64,7 @@ func (s *selection) dropRules() {
 			r.endLookups()
 		}
 	}
-	s.rules, s.view.Rules = nil, nil
+	s.rules, s.view.Rules, s.view.AliasRules = nil, nil, nil
 }
 
 // ruleSet returns the loaded rules for an alias. Without them, it returns those for the module's path.

@@ -54,7 +54,7 @@ func (f *Filter) Versions(ctx context.Context, req Request) (Response, error) {
 
 	wait.Run(ctx, func(ctx context.Context) (obstacle error) {
 		s.close()
-		s = f.begin(ctx, req, wait)
+		s = f.begin(ctx, req, &wait)
 		return s.markForRetry(ctx, &blockedSince)
 	})
 	defer s.close()

@@ -1,6 +1,7 @@
 package resolve
 
 import (
+	"hash/maphash"
 	"strconv"
 
 	"modmirror/mirror/artifact"
@@ -15,6 +16,7 @@ type Answer struct {
 
 	Body      []byte
 	Length    []string // value of the Content-Length header, so that a cache hit need not allocate it
+	Hash      uint64   // of Body, for the same reason; it differs between processes
 	Staleness artifact.Staleness
 }
 
@@ -24,7 +26,7 @@ func NewList(list choose.Reply, notes *artifact.ListNotes) *Answer {
 	if notes != nil {
 		body = append(body, notes.String()...)
 	}
-	return &Answer{Reply: list, Body: body, Length: []string{strconv.Itoa(len(body))}}
+	return newAnswer(list, artifact.RevInfo{}, body)
 }
 
 // NewInfo formats an info.
@@ -40,8 +42,15 @@ func parseInfo(body []byte) (*Answer, error) {
 }
 
 func newInfo(info artifact.RevInfo, body []byte) *Answer {
-	return &Answer{Reply: choose.Reply{Latest: info.Version}, Info: info, Body: body, Length: []string{strconv.Itoa(len(body))}}
+	return newAnswer(choose.Reply{Latest: info.Version}, info, body)
 }
+
+func newAnswer(reply choose.Reply, info artifact.RevInfo, body []byte) *Answer {
+	length := []string{strconv.Itoa(len(body))}
+	return &Answer{Reply: reply, Info: info, Body: body, Length: length, Hash: maphash.Bytes(bodySeed, body)}
+}
+
+var bodySeed = maphash.MakeSeed()
 
 // infoIn returns the info in a last response. That of a 404, or of no response, is the zero value.
 func infoIn(body []byte) artifact.RevInfo {

@@ -40,9 +40,9 @@ type Wait struct {
 }
 
 // NewWait returns the wait for a list or @latest.
-func (r *Resolver) NewWait(ctx context.Context, req artifact.Request) *Wait {
+func (r *Resolver) NewWait(ctx context.Context, req artifact.Request) Wait {
 	left, isLimited := stall.TimeLeft(ctx)
-	w := &Wait{resolver: r, req: req, lacksTime: isLimited && left < r.config.Retry.Window}
+	w := Wait{resolver: r, req: req, lacksTime: isLimited && left < r.config.Retry.Window}
 	w.situation.windowOver = w.lacksTime || !r.Source(req.Module.Path).CanBeAsked
 	return w
 }
