@@ -37,7 +37,7 @@ func newReloader(n *Node) *reloader {
 	r := &reloader{n: n}
 	r.needRestart.Store(new([]string))
 	n.parts.onRun(r.run)
-	n.parts.onRun(n.logUnfetchedTags)
+	n.parts.onRun(n.logUnfetchedTags, n.relistLost)
 	return r
 }
 

@@ -83,6 +83,31 @@ func TestLostRepositoryIsNamedForADay(t *testing.T) {
 	wantLost(restarted, "after its repair", "")
 }
 
+func TestRelistEndsTheLossOfReturnedRepositories(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	s := r.source(func(c *Config) { c.RefsTTL = time.Nanosecond })
+	r.commit("acme/other", "a.go: package other")
+
+	for _, name := range []string{"acme/back", "acme/gone"} {
+		r.commit(name, "a.go: package app", "v1.0.0")
+		if _, err := s.Versions(t.Context(), "github.com/"+name); err != nil {
+			t.Fatal(err)
+		}
+		if err := os.RemoveAll(filepath.Join(r.dir, name)); err != nil {
+			t.Fatal(err)
+		}
+		_, _ = s.Versions(t.Context(), "github.com/"+name)
+	}
+	lost := s.clones.Lost()
+	r.commit("acme/back", "a.go: package app", "v1.0.0")
+
+	s.Relist(t.Context(), lost)
+	if got := strings.Join(s.clones.Lost(), " "); len(lost) != 2 || got != "github.com/acme/gone" {
+		t.Errorf("of %q, %q is still lost, want only the deleted one", lost, got)
+	}
+}
+
 // Clients choose the public repositories, and the operator cannot restore the access to one.
 func TestLostPublicRepositoryIsNotLogged(t *testing.T) {
 	t.Parallel()
