@@ -40,6 +40,7 @@ var mayOpenFiles = map[string]string{
 	"mirror/upstream/git/lost.go":                     "state of a node",
 	"mirror/upstream/git/movedtags.go":                "clones",
 	"mirror/upstream/git/removed.go":                  "clones",
+	"mirror/upstream/git/repo.go":                     "clones",
 	"mirror/upstream/git/spelling.go":                 "clones",
 	"mirror/upstream/git/ssh.go":                      "files for ssh, as it reads them",
 	"mirror/upstream/git/zip.go":                      "clones",

@@ -3,10 +3,12 @@
 package git
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/upstream/git/gittest"
@@ -115,6 +117,25 @@ func TestSHA256(t *testing.T) {
 	for _, digits := range []int{7, 40, 64} {
 		if b, err := s.Query(t.Context(), "github.com/acme/app", commit[:digits]); !strings.Contains(string(b), "v1.0.1-0.20260301140000-"+commit[:12]) {
 			t.Errorf("%d digits: %s, %v", digits, b, err)
+		}
+	}
+}
+
+func TestRepositoryThatChangesItsHashAlgorithm(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	s := r.source(func(c *Config) { c.RefsTTL = time.Nanosecond })
+
+	for i, format := range []string{"sha1", "sha256", "sha1"} {
+		if err := os.RemoveAll(filepath.Join(r.dir, "acme/app")); err != nil {
+			t.Fatal(err)
+		}
+		r.git("acme/other", "init", "--quiet", "--object-format="+format, "../app")
+		version := fmt.Sprintf("v1.%d.0", i)
+		r.commit("acme/app", "a.go: package app", version)
+
+		if _, err := s.fetch(t, "app", version); err != nil {
+			t.Errorf("%s with %s: %v", version, format, err)
 		}
 	}
 }
