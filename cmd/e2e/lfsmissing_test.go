@@ -85,8 +85,8 @@ func TestGoModWithoutLFSObjectReachesEverySite(t *testing.T) {
 	}
 }
 
-// "go install" of an exact version reads the go.mod of the newest listed one, and looks up its record.
-func TestUnrecordedLFSVersionFailsNoPinnedInstallWithPrivateSumDB(t *testing.T) {
+// A list without the version would make @latest give older code without an error.
+func TestUnrecordedLFSVersionStaysListedWithPrivateSumDB(t *testing.T) {
 	t.Parallel()
 	g, host := newAirGap(t), gittest.New(t)
 	host.Create("team/lib.git",
@@ -96,8 +96,8 @@ func TestUnrecordedLFSVersionFailsNoPinnedInstallWithPrivateSumDB(t *testing.T) 
 	g.WaitTreeSize(p)
 
 	g.WantStatus(p, "/"+gitLib+"/@v/v1.0.0.zip", http.StatusOK)
-	if list := getWithHeader(t, p.URL+"/"+gitLib+"/@v/list", "User-Agent", "GoCommand/1", http.StatusOK); list != "v1.0.0\n" {
-		t.Errorf("got the list %q, want only the version that has a record", list)
+	if list := getWithHeader(t, p.URL+"/"+gitLib+"/@v/list", "User-Agent", "GoCommand/1", http.StatusOK); list != "v1.0.0\nv1.1.0\n" {
+		t.Errorf("got the list %q, want both versions", list)
 	}
 	g.WantResponse(p, "/"+gitLib+"/@v/v1.1.0.mod", http.StatusBadGateway, "`lfs: pointers`")
 }

@@ -25,4 +25,4 @@ func (s Staleness) IsUnconfirmed() bool { return s == Expired || s == Repeated }
 var ErrMayHaveMoved = errors.New("the branch may have moved")
 
 // MayHaveMoved adds [ErrMayHaveMoved] to an error, which keeps its text and class.
-func MayHaveMoved(err error) error { return WithText(errors.Join(err, ErrMayHaveMoved), err.Error()) }
+func MayHaveMoved(err error) error { return Mark(err, ErrMayHaveMoved) }

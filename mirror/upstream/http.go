@@ -302,6 +302,8 @@ func (s *httpSource) responseError(requestURL string, resp *http.Response, body 
 	// Another mirror works, but no retry gets this zip from it.
 	if pending, ok := errors.AsType[*artifact.PendingZipError](e.class); ok && e.Status == http.StatusBadGateway {
 		pending.Err = artifact.ErrBadVersion
+	} else if errors.Is(e.class, artifact.ErrLFS) && e.Status == http.StatusBadGateway {
+		e.class = artifact.Mark(artifact.ErrBadVersion, artifact.ErrLFS)
 	}
 
 	if errors.Is(e, errNotCentre) {

@@ -129,10 +129,10 @@ func (m *Monitor) Suspect(path string) {
 	m.updateSymptoms(path, func(s *symptom) { s.failed = artifact.Mod })
 }
 
-// isOutage reports whether err is a 503 or 504 whose cause is neither a particular client nor a
-// missing checksum record.
+// isOutage reports whether err is a 503 or 504 whose cause is not a particular client, a missing
+// checksum record or the Git LFS files of one version.
 func isOutage(err error) bool {
-	if !artifact.IsFailure(err) || artifact.IsUnknown(err) {
+	if !artifact.IsFailure(err) || artifact.IsUnknown(err) || errors.Is(err, artifact.ErrLFS) {
 		return false
 	}
 	return !errors.Is(err, artifact.ErrMalformed) && !errors.Is(err, context.Canceled) &&

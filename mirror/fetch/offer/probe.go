@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"errors"
 
 	"golang.org/x/mod/module"
 
@@ -82,6 +83,13 @@ func (s *selection) canDownload(ctx context.Context, fetch func(context.Context,
 	return r.Health.CanDownload(ctx, s.view.Path, fetch)
 }
 
+// hasLocalFault reports whether the obstacle for a module from git is one that no retry repairs, such as
+// a full disk.
+func (s *selection) hasLocalFault() bool {
+	isLocal := errors.Is(s.obstacle, artifact.ErrLocal) || errors.Is(s.obstacle, artifact.ErrNoSpace)
+	return isLocal && s.view.Source.HasUnmarkedFaults
+}
+
 func noDownload(context.Context, artifact.Kind) error { return nil }
 
 // isGitTag reports whether a download of mv could make a tag permanent.
@@ -113,7 +121,8 @@ func (f *Filter) checkSign(ctx context.Context, req artifact.Request, newest mod
 	}
 
 	err := f.config.OwnSumDB.CheckSigning(ctx, newest, f.staleWait, prove)
-	if inconclusive {
+	// A version without its LFS files shows no failure to sign. To omit it would give older code.
+	if inconclusive || errors.Is(err, artifact.ErrLFS) {
 		return nil
 	}
 	return err

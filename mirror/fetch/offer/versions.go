@@ -115,7 +115,7 @@ func (s *selection) noteOutage(ctx context.Context) {
 // markForRetry returns the obstacle as a transient error if the client should wait for its end. That is
 // so if the source works and the cluster is the obstacle, and for a source whose lists wait.
 func (s *selection) markForRetry(ctx context.Context, blockedSince *time.Time) error {
-	if s.obstacle == nil {
+	if s.obstacle == nil || s.hasLocalFault() {
 		return nil
 	}
 

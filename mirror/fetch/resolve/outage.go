@@ -163,6 +163,9 @@ func isDown(err error) bool {
 // older version is worse than a wait. The first seconds give a probe time to date the outage.
 func (r *Resolver) markForRetry(mv module.Version, got result, start time.Time) error {
 	path, err := mv.Path, got.err
+	if errors.Is(err, artifact.ErrLocal) && retry.Of(err) == nil {
+		return err
+	}
 
 	// Neither a proxy's failed search nor a long Retry-After shows that the fault will last.
 	if got.last.rule == forBranch && (artifact.IsAbsent(err) || retry.In(err) >= r.config.Retry.Window) {

@@ -184,7 +184,15 @@ func statusError(resp *http.Response) error {
 	case http.StatusForbidden:
 		return fmt.Errorf("%s: %w", text, artifact.ErrPolicy)
 	}
-	return retry.MarkStatus(unavailable("the primary mirror returns status %d: %s", status, text), status, resp.Header)
+
+	err := unavailable("the primary mirror returns status %d: %s", status, text)
+	if codes := (artifact.Absence{Codes: resp.Header.Get(artifact.CodeHeader)}); codes.Is(artifact.ErrLFS) {
+		if status == http.StatusBadGateway { // the primary works, but no retry gets this version from it
+			err = artifact.WithText(artifact.ErrBadVersion, text)
+		}
+		err = artifact.Mark(err, artifact.ErrLFS)
+	}
+	return retry.MarkStatus(err, status, resp.Header)
 }
 
 func unavailable(format string, args ...any) error {

@@ -364,6 +364,9 @@ func (r *repo) runFetchLocked(ctx context.Context, refs *refs, f func(ctx contex
 	if err := r.clones.makeSpace(r); err != nil {
 		return err
 	}
+	if err := r.checkWritable(); err != nil {
+		return err
+	}
 
 	try := func() error {
 		if err := r.create(ctx, refs); err != nil {

@@ -53,6 +53,9 @@ func TestNoSpaceLeft(t *testing.T) {
 		if _, err := s.Zip(t.Context(), mv); !errors.Is(err, artifact.ErrUnavailable) || artifact.IsAbsent(err) {
 			t.Errorf("%d bytes free: %v", free, err)
 		}
+		if _, err := s.Zip(t.Context(), mv); free == 0 && !IsLocalFault(err) {
+			t.Errorf("a full disk is no local fault: %v", err)
+		}
 		if left, _ := filepath.Glob(s.only().packDir() + "/tmp_*"); len(left) > 0 {
 			t.Errorf("%d bytes free: left behind: %v", free, left)
 		}
