@@ -35,6 +35,12 @@ func TestPagesNameTheVersionThatGoGets(t *testing.T) {
 	add("retracted", "v1.0.0", "")
 	add("retracted", "v1.1.0", "", ".mod", ".zip")
 	add("retracted", "v1.2.0", "retract [v1.1.0, v1.2.0]", ".mod")
+	add("long", "v1.0.0", "", ".mod", ".zip")
+	for minor := 1; minor < 10; minor++ {
+		add("long", fmt.Sprintf("v1.%d.0", minor), "")
+		add("nozip", fmt.Sprintf("v0.%d.0", minor), "")
+	}
+	add("long", "v1.10.0", "retract [v1.3.0, v1.10.0]")
 	add("nozip", "v1.2.0", "", ".mod", ".zip")
 	add("nozip", "v1.3.0", "", ".mod")
 	add("app", "v1.0.0", "require example.com/nozip v1.2.0", ".mod", ".zip")
@@ -52,6 +58,7 @@ func TestPagesNameTheVersionThatGoGets(t *testing.T) {
 
 		for name, c := range map[string]struct{ latest, withZip string }{
 			"denied": {"v1.0.0", "v1.1.0"}, "retracted": {"v1.0.0", "v1.1.0"}, "nozip": {"v1.3.0", "v1.2.0"},
+			"long": {"v1.2.0", "v1.0.0"},
 		} {
 			o.Subtest(name+"/"+place, func(t *testing.T) {
 				v := at(name)

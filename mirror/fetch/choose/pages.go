@@ -36,8 +36,12 @@ func (c *chooser) takeStored() {
 	// An edge learns of a deleted tag first as a version that its centre does not list.
 	j := c.newJudge("")
 	j.requireRulings(c.offer.Versions)
+	if c.isBlocked() {
+		return
+	}
+
 	isUnlisted := func(v string) bool { return j.ruling(v).IsRetractedAtCentre }
-	isHarmful := func(v string) bool { return !j.rules.AllowsAll && isRemovalOrBlock(j.check(v).Err) }
+	isHarmful := func(v string) bool { return j.ruling(v).IsDenied && isRemovalOrBlock(j.check(v).Err) }
 
 	c.offer.Retracting = c.newestWithGoMod(isUnlisted)
 	c.offer.Deprecating = c.offer.Retracting
@@ -77,9 +81,7 @@ func (c *chooser) addListed() {
 		named = append(slices.Clip(named), c.Latest.Latest)
 	}
 
-	isStored := setOf(c.offer.Versions)
-	unstored := filter(c.tagged(named), func(v string) bool { return !isStored[v] })
-	c.offer.Versions = union(c.offer.Versions, unstored)
+	c.offer.Versions = union(c.offer.Versions, c.tagged(named))
 }
 
 // omitRetracted does what the go command does with a list. If the newest go.mod is not stored, an older

@@ -5,6 +5,7 @@ import (
 	"context"
 
 	"golang.org/x/mod/module"
+	"golang.org/x/mod/semver"
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/artifact/modquery"
@@ -19,14 +20,44 @@ type Visible struct {
 	Listing artifact.Listing // the source's last responses
 }
 
-// ForPage returns what the go command is offered, and the candidate that a page shows. The candidates
-// must be among the stored versions. It does not use the network.
+// ForPage returns the version that the go command selects, and the candidate that a page shows. The
+// candidates must be among the stored versions. The result has no list. It does not use the network.
 func (f *Filter) ForPage(ctx context.Context, path string, visible Visible, candidates []string) (choose.Offer, error) {
+	// A search has many modules, and their lists can be long. If one of the last versions is a release
+	// that the go command selects, the rules need not judge the others.
+	const tail = 4
+	if listed := visible.Listing.Versions; len(listed) > tail {
+		short := visible
+		short.Listing.Versions = listed[len(listed)-tail:]
+
+		o, err := f.choosePage(ctx, path, short, candidates)
+		isRelease := semver.Prerelease(o.Latest) == "" && semver.Build(o.Latest) == ""
+		if err != nil || isRelease && semver.Compare(o.Latest, short.Listing.Versions[0]) >= 0 {
+			o.Versions = nil
+			return o, err
+		}
+	}
+
+	o, err := f.choosePage(ctx, path, visible, candidates)
+	o.Versions = nil
+	return o, err
+}
+
+// ListForPage returns the versions that "go list -m -versions" prints. It does not use the network.
+func (f *Filter) ListForPage(ctx context.Context, path string, visible Visible) ([]string, error) {
+	o, err := f.choosePage(ctx, path, visible, nil)
+	return o.Versions, err
+}
+
+func (f *Filter) choosePage(ctx context.Context, path string, visible Visible, candidates []string) (choose.Offer, error) {
 	s := f.newSelection(choose.Page, path, choose.Client{CachedOnly: true})
 	defer s.close()
 
 	l := visible.Listing
-	latest, _ := artifact.ParseInfo(l.Latest) // there may be none
+	var latest artifact.RevInfo
+	if l.Latest != nil {
+		latest, _ = artifact.ParseInfo(l.Latest) // the catalog has checked it
+	}
 	s.view.List = &choose.Reply{Versions: l.Versions, Listed: l.Versions, IsAbsent: l.Listed.IsZero()}
 	s.view.Latest = &choose.Reply{Latest: latest.Version, IsAbsent: latest.Version == ""}
 	choose.Put(&s.view.Sets, choose.Held, visible.WithZip)

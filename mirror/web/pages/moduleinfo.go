@@ -4,7 +4,6 @@ import (
 	"net/http"
 	"path"
 	"regexp"
-	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -52,7 +51,7 @@ func moduleInfoOf(r *http.Request, modules *stored.Modules, v *stored.Version, r
 	info.Newer = modules.NewerListed(r, v)
 	info.ToGet = v.ToGet()
 	isStandIn := v.Module.Version == v.Default && v.Default != v.Latest && v.State() == stored.Verified
-	if isStandIn && slices.Contains(v.Offered, v.Default) {
+	if isStandIn && !v.IsDefaultOmitted {
 		info.NewestZip = v.Default
 	}
 	info.Nested, info.MoreNested = modules.Nested(r, importPath, maxNested)

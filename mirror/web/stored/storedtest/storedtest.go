@@ -197,6 +197,12 @@ func (f *Fake) Offer(r *http.Request, path string, mayShow func(string) bool) (c
 	}), nil
 }
 
+// Offered implements [stored.Viewer].
+func (f *Fake) Offered(r *http.Request, path string) ([]string, error) {
+	offer, err := f.Offer(r, path, nil)
+	return offer.Versions, err
+}
+
 // BestStored is like [mirror.Viewer.BestStored].
 func (f *Fake) BestStored(path string, all, candidates []string) string {
 	sets := map[choose.Set][]string{choose.Published: all, choose.Held: nil}

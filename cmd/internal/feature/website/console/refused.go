@@ -148,7 +148,8 @@ func (d *refusedPage) findAllowed(v *pageState) error {
 	listed, listErr := v.config.Stored.Listed(v.r, path)
 	newest, newestErr := v.config.Stored.Recommended(v.r, path, listed, refusal)
 	found, findErr := v.config.Stored.Find(v.r, d.Module)
-	if err := errors.Join(err, listErr, newestErr, findErr); err != nil {
+	offered, offerErr := v.config.Stored.Offered(v.r, path)
+	if err := errors.Join(err, listErr, newestErr, findErr, offerErr); err != nil {
 		return err
 	}
 	if newest != d.Module.Version {
@@ -169,7 +170,7 @@ func (d *refusedPage) findAllowed(v *pageState) error {
 
 		rules, err := v.refusals(module.Version{Path: path, Version: version}, lookUp)
 		isOlder := d.Newest != "" && modquery.CompareLatest(version, d.Newest) < 0
-		isOffered := version == d.Newest || isOlder && slices.Contains(found.Offered, version)
+		isOffered := version == d.Newest || isOlder && slices.Contains(offered, version)
 		switch {
 		case err == nil && len(rules) == 0 && isOffered:
 			d.Allowed = append(d.Allowed, version)
