@@ -87,15 +87,14 @@ func (c *chooser) addListed() {
 // omitRetracted does what the go command does with a list. If the newest go.mod is not stored, an older
 // one stands in for it.
 func (c *chooser) omitRetracted() {
-	declaring := []string{c.offer.Retracting}
-	if c.offer.Omitted[c.offer.Retracting] != "" { // the go command reads the newest allowed one
-		isStored := setOf(c.set(Published))
-		declaring = append(declaring, c.newestWithGoMod(func(v string) bool { return !isStored[v] }))
-	}
+	declaring := c.offer.Retracting
+	if c.offer.Omitted[declaring] != "" { // the mirror applies those, and the go command reads an older go.mod
+		c.offer.Versions = c.withoutRetracted(c.offer.Versions, c.GoMods[declaring].Retract)
 
-	for _, v := range declaring {
-		c.offer.Versions = c.omit(c.offer.Versions, Retracted, c.GoMods[v].Retract.Contains)
+		isStored := setOf(c.set(Published))
+		declaring = c.newestWithGoMod(func(v string) bool { return !isStored[v] })
 	}
+	c.offer.Versions = c.omit(c.offer.Versions, Retracted, c.GoMods[declaring].Retract.Contains)
 }
 
 // keepListed leaves the versions of a client's list. Without a list of the source, the stored tags
@@ -120,10 +119,12 @@ func (c *chooser) keepListed() {
 func (c *chooser) selectOffered() {
 	c.offer.Latest = c.preferred(c.offer.Versions)
 
-	head := c.Latest.Latest
+	head, tags := c.Latest.Latest, c.List.Listed
+	refusesTags := len(tags) > 0 && !slices.ContainsFunc(tags, func(v string) bool { return c.offer.Omitted[v] == Retracted })
+	isHeadOffered := module.IsPseudoVersion(head) && c.offer.Omitted[head] == "" && !refusesTags
 	switch {
 	case c.offer.Latest != "", c.offer.Omitted[head] == Retracted, c.facts().Notes().IsPackage:
-	case module.IsPseudoVersion(head) && c.offer.Omitted[head] == "" && c.Source.CanBeAsked:
+	case isHeadOffered && c.Source.CanBeAsked:
 		c.offer.Latest = head
 	default:
 		c.offer.Latest = c.newest(filter(c.set(Published), func(v string) bool {

@@ -230,7 +230,7 @@ func (f *Fake) choose(view choose.View) choose.Offer {
 
 	view.Source = &traits.Traits{CanBeAsked: true, IsPublic: true, HasFacts: true}
 	view.Client.CachedOnly = true
-	view.Facts, view.Rules = new(modfacts.Facts{}.After(news)), map[string]*choose.Rules{"": &rules}
+	view.Facts, view.Rules = new(modfacts.Facts{}.After(news)), &rules
 
 	offer, need := choose.Choose(view)
 	if need.Kind != choose.Nothing {
