@@ -33,7 +33,7 @@ type history struct {
 	uncommittedFork atomic.Pointer[artifact.Fork] // fork evidence that could not be committed yet
 
 	lateNote     atomic.Pointer[head]      // see latenote.go; nil if there is none
-	lateNoteMu   sync.Mutex                // held while lateNote is replaced
+	lateNoteMu   sync.Mutex                // held while lateNote and its file are replaced
 	signedBefore lru.Cache[sizePair, head] // see [history.bestSigned]
 }
 

@@ -28,16 +28,12 @@ func (hist *history) keepIfLateNote(ctx context.Context, h head) {
 // the second signature, and h lacks it or is older.
 func (hist *history) setLateNote(ctx context.Context, h head) {
 	hist.lateNoteMu.Lock()
-	previous, ok := hist.lateHeadWithSecond(ctx)
-	keepsPrevious := ok && (!h.hasSecond || h.N < previous.N)
-	if !keepsPrevious {
-		hist.lateNote.Store(&head{Tree: h.Tree, note: h.note, otherKeys: h.otherKeys, hasSecond: h.hasSecond})
-	}
-	hist.lateNoteMu.Unlock()
-	if keepsPrevious {
+	defer hist.lateNoteMu.Unlock()
+	if previous, ok := hist.lateHeadWithSecond(ctx); ok && (!h.hasSecond || h.N < previous.N) {
 		return
 	}
 
+	hist.lateNote.Store(&head{Tree: h.Tree, note: h.note, otherKeys: h.otherKeys, hasSecond: h.hasSecond})
 	if err := hist.config.Tiles.writeStateFile(lateNoteFile, h.note); err != nil {
 		hist.config.Log.Warn("new signatures of the tree head not saved", "size", h.N, "err", err)
 	}
