@@ -76,7 +76,7 @@ func (c UploadCommand) auditEntry() Audit {
 	return Audit{Time: c.Upload.Time, Actor: c.Upload.By, Action: ActionUpload, Reason: reason}
 }
 
-// LostZipCommand drops the zip of a private version, of which no copy is left. An upload with the
+// LostZipCommand drops the zip of a private version, of which no copy is left. Any zip with the
 // same go.sum hash can then take its place; see [retention]. The command has no effect if the
 // version has another zip by now.
 type LostZipCommand struct {
