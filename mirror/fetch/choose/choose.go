@@ -120,7 +120,7 @@ const (
 	Refused     Reason = "refused"       // by the policy, a removal or a malware block
 	TooYoung    Reason = "too-young"     // it is in its cooldown, or its age is unknown
 	WaitingFix  Reason = "waiting-fix"   // a security fix whose requirements are in their cooldown
-	TagsRefused Reason = "tags-refused" // it is a commit that would stand in for refused tags
+	TagsRefused Reason = "tags-refused"  // it is a commit that would stand in for refused tags
 	Relicensed  Reason = "relicensed"    // it lies beyond a change to a refused licence
 )
 

@@ -73,8 +73,8 @@ func (c *chooser) unretractedBy(newest string, versions []string) []string {
 	return c.withoutRetracted(versions, stored.GoMod.Retract)
 }
 
-// hiddenRetractions returns the retractions of the newest version, if the rules hide that version. It
-// returns none if no version would remain.
+// hiddenRetractions returns the retractions of the newest version, if the rules hide that version.
+// They may empty the list. The client then gets a refusal, and not a retracted version without a word.
 func (j *judge) hiddenRetractions(versions []string) gomod.Retractions {
 	// Neither +incompatible versions nor toolchains can declare retractions.
 	newest := j.newest(filter(versions, func(v string) bool { return semver.Build(v) == "" && j.release(v) == v }))
@@ -92,20 +92,7 @@ func (j *judge) hiddenRetractions(versions []string) gomod.Retractions {
 
 	found := j.goMod(newest, j.lookupErr == nil)
 	j.noteLookup(found.Err)
-
-	remains := func(v string) bool { return !found.Retract.Contains(v) && !j.isKnownHidden(v) }
-	if len(found.Retract) == 0 || !slices.ContainsFunc(versions, remains) {
-		return nil
-	}
 	return found.Retract
-}
-
-// isKnownHidden reports whether local data shows that the rules hide a version.
-func (j *judge) isKnownHidden(version string) bool {
-	ruling := j.ruling(version)
-	isRefused := ruling.IsDenied || j.licence(version).IsRefused || j.relicensed[version]
-	isWaiting := ruling.IsWaitingFix && !j.Client.TakesWaitingFixes
-	return isRefused || isWaiting || ruling.MayHold && j.check(version).IsRefusal
 }
 
 // goMod describes the go.mod of a version. A file that is missing, or that may not be fetched, retracts

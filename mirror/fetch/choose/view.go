@@ -27,11 +27,11 @@ type View struct {
 	Stored map[string]Stored // by version
 	GoMods map[string]GoMod  // by version
 
-	Access   *Access
-	Aliases  map[string]string  // by stored version: the path of its repository, or "" if that is the module's
-	Rules *Rules // for the module's own path
-	AliasRules map[string]*Rules // by alias
-	Readable map[string]Verdict // by stored version that the client may read: the verdict on its info
+	Access     *Access
+	Aliases    map[string]string  // by stored version: the path of its repository, or "" if that is the module's
+	Rules      *Rules             // for the module's own path
+	AliasRules map[string]*Rules  // by alias
+	Readable   map[string]Verdict // by stored version that the client may read: the verdict on its info
 }
 
 // RulesOf returns the rules for an alias, or nil. The alias "" stands for the module's own path.

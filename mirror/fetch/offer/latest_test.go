@@ -246,19 +246,17 @@ func TestCachedOnlyListsOnlyStoredZips(t *testing.T) {
 func TestCachedOnlyKeepsTheRetractionsOfARefusedVersion(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := rig.NewRuled(t)
-		g.Lib("v0.9.0")
 		g.Lib("v1.0.0")
 		g.Lib("v1.1.0", "retract v1.0.0")
-		g.Want(rig.LibPath+"@v/v0.9.0.zip", 200, "")
 		g.Want(rig.LibZip, 200, "")
-		g.Lists(rig.LibPath, "v0.9.0 v1.0.0 v1.1.0")
+		g.Lists(rig.LibPath, "v1.0.0 v1.1.0")
 		g.Want(rig.LibPath+"@latest", 200, "v1.1.0")
 		synctest.Wait()
 
 		g.Apply("rules: [{deny: example.com/lib, versions: v1.1.0}]")
 		for _, path := range []string{rig.LibPath, artifact.CachedOnlyPrefix + rig.LibPath} {
-			g.Lists(path, "v0.9.0")
-			g.Want(path+"@latest", 200, "v0.9.0")
+			g.Lists(path, "")
+			g.Want(path+"@latest", 403, "deny")
 		}
 	})
 }
