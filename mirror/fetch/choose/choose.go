@@ -37,7 +37,6 @@ var steps = [...][]func(*chooser){
 		(*chooser).replaceRefused,       // latest.go: as omitRefused, and TagsRefused
 	},
 	Existing:     {(*chooser).takeExisting},
-	Allowed:      {(*chooser).takeCandidates, (*chooser).omitRefused},
 	Recommended:  {(*chooser).recommend},
 	LatestStored: {(*chooser).selectStored},
 	Page: { // pages.go
@@ -66,7 +65,6 @@ const (
 	List         Want = iota
 	Latest            // @latest
 	Existing          // the list before outages and rules
-	Allowed           // those of the candidates that the rules allow
 	Recommended       // the version that the go command selects from the allowed list, or none
 	LatestStored      // the candidate that stands for @latest if the source names none
 	Page              // the results of "go list -m -versions" and "go get", and the candidate to show

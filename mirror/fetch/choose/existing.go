@@ -11,9 +11,6 @@ func (c *chooser) takeExisting() {
 	c.offer.Versions = c.existing(part(c, c.List, Need{Kind: NeedList}))
 }
 
-// takeCandidates begins a list with the versions that the caller has named.
-func (c *chooser) takeCandidates() { c.offer.Versions = c.Candidates }
-
 // existing returns the sorted versions that the source lists, and the held ones whose tag is not gone.
 // It has no pseudo-version, because the go command would request the info of the newest one.
 func (c *chooser) existing(list Reply) []string {

@@ -12,7 +12,7 @@ type View struct {
 	Path       string
 	Source     *traits.Traits
 	Client     Client
-	Candidates []string // for Allowed and LatestStored, in any order
+	Candidates []string // for LatestStored, Page and BestStored, in any order
 	Outage     *Outage  // nil if the offer need not be deliverable now
 
 	// The caller adds the parts below when a [Need] names them. A part is unknown while it is nil, or

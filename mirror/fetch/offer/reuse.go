@@ -85,7 +85,7 @@ func (s *selection) isOrdinary() bool {
 	}
 
 	isDenied := s.view.Access != nil && s.view.Access.Denial != nil
-	return !isDenied && !s.outage.InDoubt && s.outage.CommitErr == nil && s.view.Want != choose.Allowed
+	return !isDenied && !s.outage.InDoubt && s.outage.CommitErr == nil
 }
 
 // keep caches the result of s, which was computed in the given state.
