@@ -51,7 +51,9 @@ func (c ModuleFactsCommand) encode(b []byte) ([]byte, error) {
 
 func decodeModuleFacts(d *codec.Decoder) ModuleFactsCommand {
 	next := func() modfacts.News {
-		n := modfacts.News{Path: d.Text(), Fetched: decodeVersions(d), Untagged: decodeVersions(d), Listed: decodeVersions(d)}
+		n := modfacts.News{
+			Path: d.Text(), Fetched: decodeVersions(d), Untagged: decodeVersions(d), Listed: decodeVersions(d),
+		}
 		if d.Flag() {
 			n.Place = new(decodePlace(d))
 		}

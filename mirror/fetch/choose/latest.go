@@ -53,7 +53,8 @@ func (j *judge) allowedLatest(version string, isReplaced bool) (replacement stri
 	}
 
 	// The info names the commit of a version that is not stored.
-	withInfo := partOf(j.chooser, j.rules.InfoChecks, version, Need{Kind: NeedInfoCheck, Alias: j.aliasPath, IsReplaced: isReplaced})
+	need := Need{Kind: NeedInfoCheck, Alias: j.aliasPath, IsReplaced: isReplaced}
+	withInfo := partOf(j.chooser, j.rules.InfoChecks, version, need)
 	if withInfo.Err == nil && !isSuspect && !ruling.IsWaitingFix || j.isBlocked() {
 		return "", Verdict{}
 	}

@@ -120,7 +120,8 @@ func (c *chooser) selectOffered() {
 	c.offer.Latest = c.preferred(c.offer.Versions)
 
 	head, tags := c.Latest.Latest, c.List.Listed
-	refusesTags := len(tags) > 0 && !slices.ContainsFunc(tags, func(v string) bool { return c.offer.Omitted[v] == Retracted })
+	isRetracted := func(v string) bool { return c.offer.Omitted[v] == Retracted }
+	refusesTags := len(tags) > 0 && !slices.ContainsFunc(tags, isRetracted)
 	isHeadOffered := module.IsPseudoVersion(head) && c.offer.Omitted[head] == "" && !refusesTags
 	switch {
 	case c.offer.Latest != "", c.offer.Omitted[head] == Retracted, c.facts().Notes().IsPackage:

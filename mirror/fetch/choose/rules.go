@@ -177,7 +177,9 @@ func (c *chooser) locallyAllowed(stored []string) (allowedListed, allowedStored 
 		for _, versions := range []*[]string{&listed, &stored} {
 			kept := c.omit(*versions, Refused, func(v string) bool { return j.check(v).IsRefusal })
 			kept = c.omit(kept, WaitingFix, func(v string) bool { return j.ruling(v).IsWaitingFix })
-			*versions = c.omit(kept, Retracted, func(v string) bool { return isRetracted(v) || j.ruling(v).IsRetractedAtCentre })
+			*versions = c.omit(kept, Retracted, func(v string) bool {
+				return isRetracted(v) || j.ruling(v).IsRetractedAtCentre
+			})
 		}
 	}
 	return listed, stored

@@ -194,5 +194,6 @@ func isSameReply(a, b *choose.Reply) bool {
 	if a == nil || b == nil {
 		return a == b
 	}
-	return a.IsAbsent == b.IsAbsent && a.Latest == b.Latest && isSameList(a.Listed, b.Listed) && isSameList(a.Unlisted, b.Unlisted)
+	return a.IsAbsent == b.IsAbsent && a.Latest == b.Latest &&
+		isSameList(a.Listed, b.Listed) && isSameList(a.Unlisted, b.Unlisted)
 }

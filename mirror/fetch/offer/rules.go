@@ -120,7 +120,8 @@ func (s *selection) supplyRule(ctx context.Context, need choose.Need) error {
 		}
 
 	case choose.NeedInfoCheck:
-		choose.Put(&known.InfoChecks, version, r.check(ctx, guard.Question{Version: version, Info: s.infoOf(ctx, need).Info}))
+		question := guard.Question{Version: version, Info: s.infoOf(ctx, need).Info}
+		choose.Put(&known.InfoChecks, version, r.check(ctx, question))
 
 	case choose.NeedZipCheck:
 		s.releaseMemory() // the advice in a refusal needs its own
@@ -233,7 +234,8 @@ func (s *selection) readGoMod(ctx context.Context, r *ruleSet, need choose.Need)
 		return choose.GoMod{GoMod: found, IsFinal: err == nil}
 	}
 
-	found, err = retry.Briefly(s.lookupContext(ctx, r, need), s.config.Retry, func(ctx context.Context) (modquery.GoMod, error) {
+	ctx = s.lookupContext(ctx, r, need)
+	found, err = retry.Briefly(ctx, s.config.Retry, func(ctx context.Context) (modquery.GoMod, error) {
 		return s.goModOf(ctx, mv, resolve.AllowNetwork)
 	})
 	return choose.GoMod{GoMod: found, IsFinal: true, Err: onlyFailure(err)}

@@ -47,7 +47,8 @@ func (r *Resolver) cacheAbsence(key, path string, err error) bool {
 
 	// The original error takes much more memory than its message and codes.
 	text := printable.Truncate(err.Error(), artifact.MaxReason)
-	r.absent.Put(key, artifact.Absence{Text: text, Codes: artifact.CodesOf(err)}, int64(len(text)), r.Source(path).NotFoundTTL)
+	absence := artifact.Absence{Text: text, Codes: artifact.CodesOf(err)}
+	r.absent.Put(key, absence, int64(len(text)), r.Source(path).NotFoundTTL)
 	return true
 }
 
