@@ -47,13 +47,16 @@ func (q *slowQueue) takeTurn() (end func(), _ error) {
 	return end, nil
 }
 
-// run calls job until it returns anything but errNoTurn, or ctx ends.
-func (q *slowQueue) run(ctx context.Context, job func() error) {
-	if !errors.Is(job(), errNoTurn) || !q.head.Acquire(ctx) {
-		return
+// run calls job until it returns anything but errNoTurn, or ctx ends. It returns the last error.
+func (q *slowQueue) run(ctx context.Context, job func() error) error {
+	if err := job(); !errors.Is(err, errNoTurn) || !q.head.Acquire(ctx) {
+		return err
 	}
 	defer q.head.Release()
 
-	for errors.Is(job(), errNoTurn) && task.Sleep(ctx, time.Second) {
+	for {
+		if err := job(); !errors.Is(err, errNoTurn) || !task.Sleep(ctx, time.Second) {
+			return err
+		}
 	}
 }

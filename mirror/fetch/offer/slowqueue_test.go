@@ -100,6 +100,27 @@ func TestRestartForgetsNoListedGoMod(t *testing.T) {
 	})
 }
 
+func TestRestartInAnOutageForgetsNoListedGoMod(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := rig.New(t)
+		releases := newReleases(g, 8)
+		listAll(g, releases)
+		if err := g.Mirror.Close(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+
+		g.Up.Status("/example.com/", http.StatusServiceUnavailable, "")
+		g.Start()
+		storeListed(t, g)
+		time.Sleep(10 * time.Minute)
+		wantStoredGoMods(t, g, releases, 4)
+
+		g.Up.Heal()
+		time.Sleep(time.Hour)
+		wantStoredGoMods(t, g, releases, 8)
+	})
+}
+
 func TestFullQueueForgetsNoListedGoMod(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := rig.New(t, func(c *rig.Setup) { c.MaxQueue = 8 })
