@@ -2,6 +2,7 @@ package offer
 
 import (
 	"context"
+	"math/rand/v2"
 	"time"
 
 	"modmirror/mirror/artifact"
@@ -54,8 +55,10 @@ func (f *Filter) sweep(ctx context.Context) (failed []string) {
 			return failed
 		}
 
-		failed = append(failed, f.sweepModules(ctx, paths)...)
+		// In the same order, nodes that have started together would request the same files.
 		after = paths[len(paths)-1]
+		rand.Shuffle(len(paths), func(i, j int) { paths[i], paths[j] = paths[j], paths[i] })
+		failed = append(failed, f.sweepModules(ctx, paths)...)
 	}
 }
 
