@@ -316,6 +316,11 @@ func (m *Mirror) openArtifact(ctx context.Context, rd *reader, req artifact.Requ
 	} else {
 		c.Artifact, err = m.read(ctx, req)
 	}
+	if _, isRefused := errors.AsType[*artifact.PolicyError](err); isRefused && req.Kind == artifact.Zip {
+		// The rules have changed since step 2, whose refusal also advises a version.
+		_, withAdvice := m.config.Filter.CheckRequest(ctx, req, guard.Alias{})
+		err = cmp.Or(withAdvice, err)
+	}
 	if err != nil {
 		return c, err
 	}
