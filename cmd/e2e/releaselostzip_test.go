@@ -27,6 +27,8 @@ func TestLostZipIsReplacedBesideRelease(t *testing.T) {
 	sources := map[module.Version]*mirrortest.Upstream{s.AddPublic("lib"): s.Upstream, s.AddPrivate("open/lib"): s.Vault}
 	repacked := map[module.Version]string{}
 	for m, source := range sources {
+		// A new cluster takes private versions only once each node has applied its feature level.
+		s.WaitStatus(upgraded.Process, zipAt(m), http.StatusOK)
 		repacked[m] = string(mirrortest.Repack([]byte(s.WantStatus(upgraded.Process, zipAt(m), http.StatusOK))))
 		source.Tamper(m, artifact.Zip, mirrortest.Repack)
 	}
