@@ -39,7 +39,9 @@ func CheckRemoval(r artifact.Removal) error {
 		err = fmt.Errorf("the module path %.100q is too long", m.Path)
 	case m.Version == "" || module.CanonicalVersion(m.Version) != m.Version:
 		err = fmt.Errorf("%.100q is not an exact version, such as v1.2.3", m.Version)
-	case r.Reason == "" || len(r.Reason) > artifact.MaxRemovalReason || !isPlain(r.Reason):
+	case len(r.Reason) > artifact.MaxRemovalReason:
+		err = reasonTooLong(r.Reason, artifact.MaxRemovalReason)
+	case r.Reason == "" || !isPlain(r.Reason):
 		err = fmt.Errorf("the reason must be one line of 1 to %d bytes", artifact.MaxRemovalReason)
 	case r.By == "" || len(r.By) > maxAuditField || !isPlain(r.By):
 		err = fmt.Errorf("the operator's name %.100q must be one line of 1 to %d bytes", r.By, maxAuditField)

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"golang.org/x/mod/module"
 
@@ -89,10 +90,21 @@ func (w Waiver) Check() error {
 		return errors.New("the rules are missing or malformed")
 	case !isLine(w.Owner, maxAuditField) || !w.IsOpen() && !isLine(w.By, maxAuditField):
 		return fmt.Errorf("a name must be one line of 1 to %d bytes", maxAuditField)
+	case len(w.Reason) > MaxWaiverReason:
+		return reasonTooLong(w.Reason, MaxWaiverReason)
+	case len(w.Answer) > MaxWaiverReason:
+		return reasonTooLong(w.Answer, MaxWaiverReason)
 	case !isLine(w.Reason, MaxWaiverReason) || badAnswer:
 		return fmt.Errorf("the reason must be plain text of 1 to %d bytes", MaxWaiverReason)
 	}
 	return module.Check(m.Path, m.Version)
+}
+
+// reasonTooLong says how much of a reason fits, because people count characters and not bytes.
+func reasonTooLong(reason string, maxBytes int) error {
+	fits := utf8.RuneCountInString(strings.ToValidUTF8(reason[:maxBytes], ""))
+	return fmt.Errorf("the reason is too long; shorten it from %d to %d characters, which are at most %d bytes",
+		utf8.RuneCountInString(reason), fits, maxBytes)
 }
 
 // AskCommand adds an open waiver request and deletes expired ones. It is not audited, because any

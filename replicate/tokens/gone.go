@@ -2,18 +2,22 @@ package tokens
 
 import (
 	"context"
-	"errors"
-	"io/fs"
+	"crypto/sha256"
+	"slices"
+
+	"modmirror/replicate/catalog"
 )
 
-// IsGone reports whether the cluster has no token with an id. After an error, the result is false.
-func (s *Tokens) IsGone(ctx context.Context, id string) bool {
+// WasRevoked reports whether the cluster has revoked the personal token or session with an id. After
+// an error, the result is false.
+func (s *Tokens) WasRevoked(ctx context.Context, id string) bool {
 	ctx, cancel := context.WithTimeout(ctx, commitTimeout)
 	defer cancel()
 
-	if s.config.Sync(ctx) != nil { // another node may just have made the token
+	if s.config.Sync(ctx) != nil { // another node may just have revoked the token
 		return false
 	}
-	_, err := s.config.Catalog.TokenByID(ctx, id)
-	return errors.Is(err, fs.ErrNotExist)
+	revoked, err := s.config.Catalog.Revoked(ctx)
+	hasID := func(hash [sha256.Size]byte) bool { return catalog.HashID(hash) == id }
+	return err == nil && slices.ContainsFunc(revoked.Hashes, hasID)
 }

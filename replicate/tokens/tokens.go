@@ -49,6 +49,7 @@ type Catalog interface {
 	TokenByID(ctx context.Context, id string) (catalog.Token, error)
 	OwnedTokens(ctx context.Context, owner string) ([]catalog.Token, error)
 	IsRevoked(ctx context.Context, hash [sha256.Size]byte) (bool, error)
+	Revoked(ctx context.Context) (catalog.Revocations, error)
 	Issue(ctx context.Context, c catalog.IssueCommand) error
 	RevokeOwned(ctx context.Context, owner, id, by string) error
 }

@@ -120,7 +120,7 @@ func TestFromRefusalToWaiver(t *testing.T) {
 		anonymous := visitor{t: z.t, node: z.nodes[2]}
 		rules := "# ours\r\ncontact: sec@example.com\r\nrules:\r\n- {hold: example.com/m0, for: 7d}\r\n" +
 			"- {deny: example.com, versions: v1.0.0, reason: <i>" + strings.Repeat("long ", 150) + "}\r\n"
-		boss.want(200, "POST /admin/policy/apply", "replaces=0|text="+rules, "Policy 1 is in force")
+		boss.want(200, "POST /admin/policy/apply", boss.reviewed("replaces=0|text="+rules), "Policy 1 is in force")
 
 		anonymous.want(200, "GET "+page, "", "Look up its age") // a GET asks no other host
 		refusal := anonymous.with("X-Forwarded-Prefix", "/go", "X-Forwarded-Host", "a b\x1b").
@@ -182,10 +182,10 @@ func TestFromRefusalToWaiver(t *testing.T) {
 		id = dev.ask(ms[4])
 		rules += "default: deny\r\n"
 		boss.want(409, "POST /admin/policy/test", "replaces=1|text="+rules, "Changes since you opened version 1", "default: deny")
-		boss.want(403, "POST /admin/policy/apply", "replaces=1|text="+rules, "changed meanwhile", "default: deny")
+		boss.want(403, "POST /admin/policy/apply", boss.reviewed("replaces=1|text="+rules), "changed meanwhile", "default: deny")
 		boss.want(400, "POST /admin/policy/test", "replaces=4|text=rules: <i>", "line 1", "rules: <i>")
 		boss.want(200, "POST /admin/policy/test", "replaces=4|text="+rules, "would refuse these", "withdraws the waiver for "+ms[0].String())
-		boss.want(200, "POST /admin/policy/apply", "replaces=4|text="+rules, "withdraws the waiver for "+ms[0].String())
+		boss.want(200, "POST /admin/policy/apply", boss.reviewed("replaces=4|text="+rules), "withdraws the waiver for "+ms[0].String())
 		dev.want(200, "GET "+page, "", "withdrawn")
 		boss.want(200, "POST /admin/waivers/approve", "id="+id+"|until=14d", "is still refused by: default")
 		dev.want(403, zip(4), "")
@@ -196,13 +196,13 @@ func TestFromRefusalToWaiver(t *testing.T) {
 		var p api.Policy
 		_ = json.Unmarshal([]byte(boss.want(200, "GET /v1/policy", "")), &p)
 		rules = strings.Replace(p.Text, "rules:\n", "rules:\n- {deny: "+ms[4].Path+", reason: malware}\n", 1)
-		boss.want(200, "POST /admin/policy/apply", "replaces=7|text="+rules, "refuses "+ms[4].String()+" again")
+		boss.want(200, "POST /admin/policy/apply", boss.reviewed("replaces=7|text="+rules), "refuses "+ms[4].String()+" again")
 		dev.want(403, zip(4), "", "malware")
 		if list := dev.want(200, "GET /v1/waivers", "", `"overruled"`); strings.Contains(list, `"approved"`) {
 			z.t.Errorf("a waiver that is not in force shows as approved: %s", list)
 		}
-		boss.want(200, "POST /admin/policy/apply", "replaces=8|text="+rules, "Nothing has changed")
-		boss.want(200, "POST /admin/policy/apply", "replaces=8|text=rules: []")
+		boss.want(200, "POST /admin/policy/apply", boss.reviewed("replaces=8|text="+rules), "Nothing has changed")
+		boss.want(200, "POST /admin/policy/apply", boss.reviewed("replaces=8|text=rules: []"))
 		z.awaitAll()
 	})
 }
@@ -212,7 +212,7 @@ func TestWaiverIsRenewedBeforeItEnds(t *testing.T) {
 		z.sleep(30 * time.Second) // for the feature level
 		m := z.add("m", 1, 1000)[0]
 		boss, dev := z.visitor("boss", true, z.nodes[0]), z.visitor("dev", false, z.nodes[1])
-		boss.want(200, "POST /admin/policy/apply", "replaces=0|text=rules: [{deny: example.com}, {licenses: MIT}]")
+		boss.want(200, "POST /admin/policy/apply", boss.reviewed("replaces=0|text=rules: [{deny: example.com}, {licenses: MIT}]"))
 		zip := "GET " + harness.ArtifactPath(m, artifact.Zip)
 		for range 2 { // the licence is known only after the first waiver
 			dev.want(403, zip, "")

@@ -20,8 +20,9 @@ import (
 )
 
 var (
-	hiddenField = regexp.MustCompile(`<input type="hidden" name="(once|seen)" value="([^"]*)"`)
-	shownSecret = regexp.MustCompile(`id="secret">([^<]+)`)
+	hiddenField   = regexp.MustCompile(`<input type="hidden" name="(once|seen|reviewed)" value="([^"]*)"`)
+	replacesField = regexp.MustCompile(`name="replaces" value="(\d+)"`)
+	shownSecret   = regexp.MustCompile(`id="secret">([^<]+)`)
 )
 
 // withHidden adds the fields to form with which the page's form is recognized when it is repeated.
@@ -30,6 +31,13 @@ func withHidden(page, form string) string {
 		form += "|" + field[1] + "=" + field[2]
 	}
 	return form
+}
+
+// reviewed returns the form of a policy as the page of its review sends it.
+func (v visitor) reviewed(form string) string {
+	v.t.Helper()
+	inForce := replacesField.FindStringSubmatch(v.want(200, "GET /admin/policy", ""))[1]
+	return withHidden(v.want(200, "POST /admin/policy/test", form+"|replaces="+inForce), form)
 }
 
 // secretOn returns the new secret that a page shows, or "".
@@ -160,10 +168,10 @@ func TestRepeatedFormShowsTheFirstResult(t *testing.T) {
 		boss, dev := z.visitor("boss", true, z.nodes[0]).signedIn(), z.visitor("dev", false, z.nodes[0])
 		colleague := z.visitor("colleague", true, z.nodes[0])
 
-		const apply = "replaces=0|text=rules: [{deny: example.com}]"
+		apply := boss.reviewed("replaces=0|text=rules: [{deny: example.com}]")
 		z.clickEverywhere(boss, 200, "POST /admin/policy/apply", apply, "Policy 1 is in force.")
 		colleague.want(200, "POST /admin/policy/apply", apply, "Nothing has changed")
-		boss.want(403, "POST /admin/policy/apply", "replaces=0|text=rules: []", "changed meanwhile")
+		boss.want(403, "POST /admin/policy/apply", boss.reviewed("replaces=0|text=rules: []"), "changed meanwhile")
 
 		approved, declined := "id="+dev.ask(ms[0]), "id="+dev.ask(ms[1])
 		z.clickEverywhere(boss, 200, "POST /admin/waivers/approve", approved+"|until=14d", "is approved.")
@@ -180,6 +188,7 @@ func TestRepeatedFormShowsTheFirstResult(t *testing.T) {
 		}
 		boss.want(200, "GET /account", "", own.ID()+` <span class="pill warn">admin`)
 		dev.want(403, "POST /account", "revoke="+own.ID(), "has no token")
+		boss.want(403, "POST /account", "revoke=0123456789abcdef", "has no token")
 		z.clickEverywhere(boss, 303, "POST /account", "revoke="+own.ID(), "/account?revoked")
 
 		const revoke = "POST /admin/tokens/revoke"
@@ -190,8 +199,74 @@ func TestRepeatedFormShowsTheFirstResult(t *testing.T) {
 		person := confirmation("person=o'brien@example.com")
 		z.clickEverywhere(boss, 200, revoke, person, "You have revoked all tokens")
 		boss.want(200, revoke, person, "CI tokens that this person made")
-		boss.want(409, revoke, mistyped, "Nothing was changed now")
+		z.clickEverywhere(boss, 400, revoke, mistyped, "nobody@example.com had no tokens")
 		boss.want(409, revoke, other, "Nothing was changed now")
+		z.awaitAll()
+	})
+}
+
+func TestRevokingAMistypedNameClaimsNothing(t *testing.T) {
+	inZones(t, 1, nil, func(z *zones) {
+		z.sleep(30 * time.Second) // for the feature level
+		boss := z.visitor("boss", true, z.nodes[0]).signedIn()
+		_, token := signedIn(z, z.nodes[0], tokens.Identity{Name: "dev@example.com"})
+
+		const revoke = "POST /admin/tokens/revoke"
+		var mistyped []string
+		for _, form := range []string{"person=dev@exmaple.com", "person=dev@example.co"} {
+			confirmation := withHidden(boss.want(200, revoke, form, "Check the spelling"), form+"|confirmed=1")
+			z.clickEverywhere(boss, 400, revoke, confirmation, "had no tokens or sessions")
+			mistyped = append(mistyped, confirmation)
+		}
+		boss.want(403, revoke, "token=nothing", "there is no token")
+		boss.want(400, revoke, withHidden(boss.want(200, revoke, "person=boss"), "person=boss|confirmed=1"), "is a CI token")
+		boss.wantToken(200, token)
+
+		// A later success does not count for the other tabs.
+		const form = "person=dev@example.com"
+		boss.want(200, revoke, withHidden(boss.want(200, revoke, form), form+"|confirmed=1"), "You have revoked")
+		for _, confirmation := range mistyped {
+			boss.want(400, revoke, confirmation, "had no tokens or sessions")
+		}
+		z.awaitAll()
+	})
+}
+
+func TestOnlyTheReviewedPolicyIsApplied(t *testing.T) {
+	inZones(t, 1, nil, func(z *zones) {
+		z.sleep(30 * time.Second) // for the feature level
+		boss := z.visitor("boss", true, z.nodes[0]).signedIn()
+
+		const apply, edit = "POST /admin/policy/apply", "|text=rules:\r\n- deny: example.org\r\n"
+		first := boss.reviewed("replaces=0|text=rules: [{deny: example.com}]")
+		review := boss.at(z.nodes[1]).want(409, apply, first+edit, "Nothing was applied", "+- deny: example.org")
+		boss.want(409, apply, "replaces=0"+edit, "Nothing was applied")
+		boss.want(400, apply, first+"|text=rules: <i>", "Nothing was applied", "rules: <i>")
+		boss.want(200, "GET /admin/policy", "", "No policy was applied yet")
+
+		boss.want(200, apply, withHidden(review, "replaces=0"+edit), "Policy 1 is in force", "deny: example.org")
+		z.awaitAll()
+	})
+}
+
+func TestInvalidInputIsKeptAndExplained(t *testing.T) {
+	inZones(t, 1, nil, func(z *zones) {
+		z.sleep(30 * time.Second) // for the feature level
+		m := z.add("m", 1, 1000)[0]
+		boss, dev := z.visitor("boss", true, z.nodes[0]), z.visitor("dev", false, z.nodes[0])
+		boss.want(200, "POST /admin/policy/apply", boss.reviewed("replaces=0|text=rules: [{deny: example.com}]"))
+
+		reason := strings.Repeat("é", 300)
+		for _, page := range []string{
+			dev.want(400, "POST /refused/"+m.String(), "reason="+reason, reason, "from 300 to 250 characters"),
+			boss.want(400, "POST /admin/waivers/decline", "id="+dev.ask(m)+"|reason="+reason, reason, "to 250 characters"),
+			boss.want(400, "POST /admin/removals/change", "target="+m.String()+"|reason="+reason, reason, "to 150 characters"),
+			boss.want(400, "POST /admin/tokens/add", "name=my token|read=example.com|lifetime=1d", `value="my token"`),
+		} {
+			if _, main, _ := strings.Cut(page, "<main"); strings.Contains(main, artifact.ErrPolicy.Error()) {
+				z.t.Errorf("the page blames the policy for invalid input:\n%s", main)
+			}
+		}
 		z.awaitAll()
 	})
 }
@@ -205,7 +280,7 @@ func TestSearchesFindAPersonWithAnApostrophe(t *testing.T) {
 		_, token := signedIn(z, z.nodes[0], tokens.Identity{Name: name})
 		person := visitor{t: z.t, node: z.nodes[1], secret: token}
 
-		boss.want(200, "POST /admin/policy/apply", "replaces=0|text=rules: [{deny: example.com}]")
+		boss.want(200, "POST /admin/policy/apply", boss.reviewed("replaces=0|text=rules: [{deny: example.com}]"))
 		person.want(403, "GET "+harness.ArtifactPath(m, artifact.Zip), "")
 		boss.want(200, "POST /admin/waivers/decline", "id="+person.ask(m)+"|reason=no")
 		_, spare := signedIn(z, z.nodes[0], tokens.Identity{Name: name})
@@ -214,8 +289,8 @@ func TestSearchesFindAPersonWithAnApostrophe(t *testing.T) {
 
 		for _, page := range []string{"requests?client=", "ledger?client=", "tokens?q=", "audit?q=", "audit?actor="} {
 			_, rows, _ := strings.Cut(boss.want(200, "GET /admin/"+page+url.QueryEscape(name), ""), "<tbody>")
-			if !strings.Contains(rows, recorded) {
-				z.t.Errorf("/admin/%s%s has no row of %s", page, name, recorded)
+			if !strings.Contains(rows, name) || strings.Contains(rows, " "+recorded) {
+				z.t.Errorf("/admin/%s%s has no row of that name, or has it with escapes:\n%s", page, name, rows)
 			}
 		}
 		z.awaitAll()
@@ -276,6 +351,11 @@ func TestDraftOutlastsItsSession(t *testing.T) {
 		const form = "replaces=0|text=" + draft
 		browser.want(403, "POST /admin/policy/test", form, "Your session has ended", draft, `name="replaces" value="0"`)
 		pasted.signedIn().want(200, "POST /admin/policy/test", form, "Apply on all nodes")
+
+		const add = "name=ci|read=example.com|lifetime=1d"
+		stale := withHidden(pasted.want(200, "GET /admin/tokens", ""), add)
+		kept := browser.want(403, "POST /admin/tokens/add", stale, "Your session has ended", `name="name" value="ci"`)
+		z.sendEverywhere(pasted.signedIn(), "POST /admin/tokens/add", withHidden(kept, add))
 
 		const refused, reason = "POST /refused/example.com/m@v1.0.0", "</textarea><i>the release needs it"
 		browser.want(403, refused, "reason="+reason, "Your session has ended", reason, "next=/account")

@@ -84,7 +84,7 @@ func TestPeopleAtANodeThatIsCutOff(t *testing.T) {
 		dev, devLaptop := z.browserOf(tokens.Identity{Name: "dev@example.com"}, lead)
 		anonymous := visitor{t: z.t, node: cut}
 		anonymous.want(200, zip, "")
-		boss.want(200, "POST /admin/policy/apply", "replaces=0|text=rules: [{deny: example.com}]")
+		boss.want(200, "POST /admin/policy/apply", boss.reviewed("replaces=0|text=rules: [{deny: example.com}]"))
 		approval := "id=" + devLaptop.ask(ms[0]) + "|until=14d"
 		z.sleep(time.Second)
 
@@ -117,7 +117,7 @@ func TestPeopleAtANodeThatIsCutOff(t *testing.T) {
 		dev.at(cut).want(401, "GET /account", "")
 		anonymous.want(403, "POST /v1/device/poll", devPoll, "was revoked")
 		anonymous.want(200, "POST /v1/device/poll", bossPoll, "mmt_p_")
-		boss.want(200, "POST /admin/policy/apply", "replaces=2|text=rules: []")
+		boss.want(200, "POST /admin/policy/apply", boss.reviewed("replaces=2|text=rules: []"))
 		z.awaitAll()
 	})
 }
@@ -136,7 +136,7 @@ func TestPeopleAtAnOutdatedNode(t *testing.T) {
 		dev, devLaptop := z.browserOf(tokens.Identity{Name: "dev@example.com"}, lead)
 		anonymous := visitor{t: z.t, node: stale}
 		anonymous.want(200, zip, "")
-		boss.want(200, "POST /admin/policy/apply", "replaces=0|text=rules: [{deny: example.com/m1}]")
+		boss.want(200, "POST /admin/policy/apply", boss.reviewed("replaces=0|text=rules: [{deny: example.com/m1}]"))
 		first, second := devLaptop.ask(ms[1]), bossLaptop.ask(ms[1])
 		z.sleep(time.Second)
 
@@ -160,7 +160,7 @@ func TestPeopleAtAnOutdatedNode(t *testing.T) {
 		z.sleep(4 * time.Minute) // the fault ends
 		late.at(stale).want(200, "GET /v1/setup", "")
 		devLaptop.at(stale).want(401, "GET /v1/me", "")
-		boss.want(200, "POST /admin/policy/apply", "replaces=2|text=rules: []")
+		boss.want(200, "POST /admin/policy/apply", boss.reviewed("replaces=2|text=rules: []"))
 		z.awaitAll()
 	})
 }

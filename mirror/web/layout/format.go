@@ -17,6 +17,7 @@ var sharedFuncs = template.FuncMap{
 	"grouped":       groupDigits,
 	"count":         units.Count[int],
 	"count64":       count64,
+	"name":          ReadableName,
 	"state":         func(s State, text string) Badge { return Badge{s, text} },
 	"moduleURL":     ModuleURL,
 	"packageURL":    PackageURL,

@@ -19,10 +19,11 @@ import (
 // OnceField is the name of the form field for the result of [NewOnce].
 const OnceField = "once"
 
-// NewOnce returns a value that identifies one display of a form to the sender of r.
+// NewOnce returns a value that identifies one display of a form to the sender of r. If that sender
+// is not signed in, the value is valid after the sign-in.
 func NewOnce(r *http.Request) string {
 	nonce := rand.Text()
-	return nonce + "." + derive(r, "form "+nonce)
+	return nonce + "." + derive(credentialOf(r), "form "+nonce)
 }
 
 // FormSecret returns random text for a secret, which is the same for each repeat of a form. For a
@@ -34,17 +35,22 @@ func FormSecret(r *http.Request, form url.Values) (string, error) {
 
 	// Another credential would give another secret, and so repeat the change.
 	nonce, proof, _ := strings.Cut(form.Get(OnceField), ".")
-	if !hmac.Equal([]byte(proof), []byte(derive(r, "form "+nonce))) {
+	wasShownTo := func(credential string) bool {
+		return hmac.Equal([]byte(proof), []byte(derive(credential, "form "+nonce)))
+	}
+	if !wasShownTo(credentialOf(r)) && !wasShownTo("") {
 		return "", Errorf(http.StatusConflict, "this form is from an earlier session, so nothing was changed now; "+
 			"check the list of tokens, and try again if your change is missing")
 	}
-	return derive(r, "secret "+form.Encode()), nil
+	return derive(credentialOf(r), "secret "+form.Encode()), nil
 }
 
-// derive returns 128 bits that only a holder of the request's credential can compute from text. They
-// have the form of [rand.Text].
-func derive(r *http.Request, text string) string {
-	mac := hmac.New(sha256.New, []byte(r.Header.Get("Authorization")))
+func credentialOf(r *http.Request) string { return r.Header.Get("Authorization") }
+
+// derive returns 128 bits that only a holder of the credential can compute from text. They have the
+// form of [rand.Text].
+func derive(credential, text string) string {
+	mac := hmac.New(sha256.New, []byte(credential))
 	mac.Write([]byte(text))
 	return base32.StdEncoding.WithPadding(base32.NoPadding).EncodeToString(mac.Sum(nil)[:16])
 }

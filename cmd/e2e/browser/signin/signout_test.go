@@ -96,8 +96,7 @@ func TestAdminFormsSurviveReloadAndSignOut(t *testing.T) {
 	b.fill("overlap", "0")
 	b.click("Rotate")
 	copied := secret()
-	b.waitFor(`(window.isOld = true, setTimeout(() => location.reload()))`)
-	b.waitFor(`!window.isOld`)
+	b.reload()
 	if got := secret(); got != copied || c.status(c.Nodes[0], "/v1/me", copied) != http.StatusOK {
 		t.Error("the reload has replaced the secret that was copied")
 	}

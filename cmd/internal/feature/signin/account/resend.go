@@ -33,6 +33,9 @@ func OfferResend(site *layout.Site, limit int64) http.Handler {
 		if err != nil {
 			return err
 		}
+		if form.Has(layout.OnceField) {
+			form.Set(layout.OnceField, layout.NewOnce(r)) // the old value is void with its session
+		}
 
 		// The status is not 401, which would become that redirect.
 		return templates.Render(w, r, http.StatusForbidden, "resend", resendPage{site.Frame(r, "Sign in again"), form})

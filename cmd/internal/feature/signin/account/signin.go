@@ -57,7 +57,7 @@ func explain(err error) (status int, text string) {
 		// Use 403, because a 401 would redirect to an empty sign-in form and lose the message.
 		return http.StatusForbidden, artifact.WithoutClass(e.Text, artifact.ErrLogin)
 	}
-	return e.Status, e.Text
+	return e.Status, artifact.WithoutClass(e.Text, artifact.ErrPolicy)
 }
 
 func (p *Pages) provider(issuer string) *oidc.Provider {

@@ -102,7 +102,7 @@ func (p *Pages) changeAccount(w http.ResponseWriter, r *http.Request) error {
 	if id := form.Get("revoke"); id != "" {
 		// After a double click, the first request has already revoked the token.
 		_, err := p.config.People.Revoke(r.Context(), reader, id)
-		if err != nil && !p.config.People.IsGone(r.Context(), id) {
+		if err != nil && !p.config.People.WasRevoked(r.Context(), id) {
 			return p.sendAccount(w, r, err)
 		}
 

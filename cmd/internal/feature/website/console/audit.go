@@ -2,15 +2,20 @@ package console
 
 import (
 	"net/url"
+	"regexp"
 	"slices"
 	"strconv"
 
 	"modmirror/cmd/internal/api"
+	"modmirror/mirror/web/layout"
 	"modmirror/replicate/catalog"
 )
 
 // auditRows is the number of entries on one page of the audit log.
 const auditRows = 100
+
+// personInText matches a person's name in the details of an entry. Other escapes there are users' text.
+var personInText = regexp.MustCompile(`\b` + catalog.OwnerOf(`\S+`))
 
 // auditPage holds the data for the "audit" template.
 type auditPage struct {
@@ -37,6 +42,10 @@ func showAudit(v *pageState) error {
 		rows, hasNewer = rows[1:], true
 	} else if len(rows) > auditRows {
 		rows, hasOlder = rows[:auditRows], true
+	}
+
+	for i, a := range rows {
+		rows[i].Reason = personInText.ReplaceAllStringFunc(a.Reason, layout.ReadableName)
 	}
 
 	page := auditPage{Rows: rows, Actions: summary.Actions}

@@ -2,6 +2,7 @@ package console
 
 import (
 	"context"
+	"math"
 	"net/http"
 	"strconv"
 	"time"
@@ -16,11 +17,17 @@ type question struct {
 	// Action is the change's action in the audit log. It is empty if the change creates a secret, in
 	// which case [layout.FormSecret] makes a repeat harmless.
 	Action string
+	// HasNoTarget means that there is nothing to change now, as for a mistyped name. No audit entry can
+	// then stand for an earlier success of this form.
+	HasNoTarget bool
 }
 
 // seenField has the number of the user's last audit entry with the question's action, as of the time
 // of the question. The change adds an entry, so every node can recognize a repeat of the confirmation.
 const seenField = "seen"
+
+// seenAll is the value of seenField after which no entry follows.
+const seenAll = math.MaxInt64
 
 const syncTimeout = 8 * time.Second
 
@@ -40,7 +47,7 @@ func (v *pageState) confirmed(q question) bool {
 		v.showError(err)
 		return false
 	}
-	if v.field(seenField) == strconv.FormatInt(last.Number, 10) {
+	if seen, ok := v.seen(); ok && (seen == last.Number || seen == seenAll) {
 		return true
 	}
 
@@ -53,11 +60,20 @@ func (v *pageState) confirmed(q question) bool {
 	return false
 }
 
+// seen returns the value of seenField, if the form has a valid one.
+func (v *pageState) seen() (number int64, ok bool) {
+	number, err := strconv.ParseInt(v.field(seenField), 10, 64)
+	return number, err == nil
+}
+
 // ask switches to the confirmation page, which sends the current form again.
 func (v *pageState) ask(q question) {
-	if q.Action == "" {
+	switch {
+	case q.Action == "":
 		v.Form.Set(layout.OnceField, v.Once())
-	} else {
+	case q.HasNoTarget:
+		v.Form.Set(seenField, strconv.FormatInt(seenAll, 10))
+	default:
 		last, err := v.lastChange(q.Action)
 		if err != nil {
 			v.showError(err)
@@ -73,11 +89,15 @@ func (v *pageState) ask(q question) {
 // lastChange returns the user's newest audit entry with an action, even if another node has just
 // committed it. It returns the zero entry if there is none.
 func (v *pageState) lastChange(action string) (catalog.Audit, error) {
-	ctx, cancel := context.WithTimeout(v.r.Context(), syncTimeout)
-	defer cancel()
-
-	if err := v.config.Raft.Sync(ctx); err != nil {
+	if err := v.sync(); err != nil {
 		return catalog.Audit{}, err
 	}
-	return v.config.Replica.Catalog.LastAudit(ctx, catalog.AuditFilter{Actor: v.actor(), Action: action})
+	return v.config.Replica.Catalog.LastAudit(v.r.Context(), catalog.AuditFilter{Actor: v.actor(), Action: action})
+}
+
+// sync waits until this node has applied all committed changes.
+func (v *pageState) sync() error {
+	ctx, cancel := context.WithTimeout(v.r.Context(), syncTimeout)
+	defer cancel()
+	return v.config.Raft.Sync(ctx)
 }

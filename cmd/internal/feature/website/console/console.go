@@ -93,6 +93,11 @@ var tabs = []tab{
 	{"audit", "Audit", showAudit, nil},
 }
 
+// HasDraft reports whether r is an admin's form with input that should outlast the end of the session.
+func HasDraft(r *http.Request) bool {
+	return strings.HasPrefix(r.URL.Path, "/admin/policy/") || r.URL.Path == "/admin/tokens/add"
+}
+
 // Admin returns the handler of /admin/.
 func (c *Console) Admin() http.Handler { return c.config.Site.Handler(c.serveAdmin) }
 

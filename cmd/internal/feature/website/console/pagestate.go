@@ -114,7 +114,7 @@ func (v *pageState) showError(err error) {
 	if err != nil {
 		e := layout.ErrorOf(err)
 		v.status = e.Status
-		v.addNotice(layout.Bad, "%s", e.Text)
+		v.addNotice(layout.Bad, "%s", artifact.WithoutClass(e.Text, artifact.ErrPolicy))
 	}
 }
 

@@ -2,6 +2,7 @@ package console
 
 import (
 	"cmp"
+	"crypto/sha256"
 	"fmt"
 	"net/http"
 	"strconv"
@@ -29,6 +30,12 @@ type policyPage struct {
 	History []api.Policy // all kept versions, without their texts
 	Report  api.PolicyReport
 }
+
+// Reviewed identifies the draft that the page "policyTest" shows. Its form sends this with the text of
+// the editor, which the user may have changed since.
+func (p *policyPage) Reviewed() string { return digestOf(p.Draft) }
+
+func digestOf(draft string) string { return fmt.Sprintf("%x", sha256.Sum256([]byte(draft))) }
 
 type diffLine struct{ Class, Text string }
 
@@ -150,13 +157,21 @@ func testPolicy(v *pageState) (err error) {
 	return nil
 }
 
+// applyPolicy applies a draft that the user has reviewed. For any other text, it shows the review.
 func applyPolicy(v *pageState) error {
+	draft := unixLines(v.Form.Get("text"))
+	if v.field("reviewed") != digestOf(draft) {
+		v.status = http.StatusConflict
+		v.addNotice(layout.Warn, "Nothing was applied, because you have edited the draft since its review.")
+		return testPolicy(v)
+	}
+
 	replaces, err := v.versionField("replaces", -1)
 	if err != nil {
 		return err
 	}
 
-	q := api.PolicyRequest{Text: unixLines(v.Form.Get("text")), Replaces: &replaces}
+	q := api.PolicyRequest{Text: draft, Replaces: &replaces}
 	p, err := call(v, api.ApplyPolicy, q)
 	if err != nil {
 		// The first half of a double click may have won. If its text differs, the call fails again.

@@ -2,11 +2,8 @@ package console
 
 import (
 	"cmp"
-	"context"
-	"maps"
 	"net/http"
 	"slices"
-	"strconv"
 	"strings"
 
 	"modmirror/cmd/internal/api"
@@ -20,16 +17,13 @@ import (
 
 // revokeOnce is revoke, with the result of the first confirmation for a repeated one.
 func revokeOnce(v *pageState) error {
-	form := maps.Clone(v.Form)
+	seen, hasSeen := v.seen()
+	isConfirmation := hasSeen && v.Form.Has("confirmed")
+
 	err := revoke(v)
 	hasFailed := err != nil || v.status != http.StatusOK
-	if !hasFailed || !form.Has("confirmed") {
-		return err
-	}
-
-	seen, parseErr := strconv.ParseInt(form.Get(seenField), 10, 64)
 	token, person := v.field("token"), v.field("person")
-	if parseErr != nil || !v.hasRevoked(seen, token, person) {
+	if !hasFailed || !isConfirmation || !v.hasRevoked(seen, token, person) {
 		return err
 	}
 
@@ -48,25 +42,19 @@ func revokeOnce(v *pageState) error {
 	return nil
 }
 
-// hasRevoked reports whether the user has made a revocation since the audit entry seen, and the token,
-// or each token of the person, is gone. After an error, the result is false.
+// hasRevoked reports whether the token, or each token of the person, has gone since the question, and
+// the user has made a revocation meanwhile. After an error, the result is false.
 func (v *pageState) hasRevoked(seen int64, token, person string) bool {
-	ctx, cancel := context.WithTimeout(v.r.Context(), syncTimeout)
-	defer cancel()
-	if v.config.Raft.Sync(ctx) != nil {
+	if seen == seenAll {
+		return false // there was no token at the time of the question
+	}
+	if isLeft, err := v.hasToken(token, person); isLeft || err != nil {
 		return false
 	}
 
-	// A mistyped person has no tokens either, so the entry must name the person.
 	filter := catalog.AuditFilter{After: seen, Actor: v.actor(), Action: catalog.ActionTokenRevoke, Text: person}
-	if last, _ := v.config.Replica.Catalog.LastAudit(ctx, filter); last.Number == 0 {
-		return false
-	}
-
-	left, err := call(v, api.ListTokens, api.TokenQuery{Kind: "all", Person: person})
-	return err == nil && !slices.ContainsFunc(left, func(t api.Token) bool {
-		return person != "" || t.ID == token || t.ID == catalog.TokenID(token)
-	})
+	last, err := v.config.Replica.Catalog.LastAudit(v.r.Context(), filter)
+	return err == nil && last.Number > 0
 }
 
 // ownDecision returns the request that the user has already decided as q says, if there is one.

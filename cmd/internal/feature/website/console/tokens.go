@@ -147,11 +147,24 @@ func revoke(v *pageState) error {
 	if v.Form.Has("person") {
 		what = "all tokens and sessions of " + q.Person
 	}
+
+	exists, err := v.hasToken(q.Token, q.Person)
+	if err != nil {
+		return err
+	}
+	if !exists && q.Person == "" {
+		return layout.Errorf(http.StatusForbidden, "there is no token %.100q; choose one from the list", q.Token)
+	}
+
 	prompt := question{
-		Title:  "Revoke " + what + "?",
-		Effect: "This cannot be undone.",
-		Button: "Revoke",
-		Action: catalog.ActionTokenRevoke,
+		Title:       "Revoke " + what + "?",
+		Effect:      "This cannot be undone.",
+		Button:      "Revoke",
+		Action:      catalog.ActionTokenRevoke,
+		HasNoTarget: !exists,
+	}
+	if !exists { // the revocation still ends a sign-in in progress
+		prompt.Effect = "No person of this name has a token or a session now. Check the spelling."
 	}
 	if !v.confirmed(prompt) {
 		return nil
@@ -161,7 +174,7 @@ func revoke(v *pageState) error {
 		t, err := call(v, api.RevokeToken, q)
 		if err == nil {
 			v.showSuccess(t.Confirmation, "You have revoked %s.", what)
-			v.adviseTrace(t.Name)
+			v.adviseTrace(layout.ReadableName(t.Name))
 			v.warnOfMadeTokens("Its holder", t.Made)
 		}
 		return err
@@ -172,15 +185,16 @@ func revoke(v *pageState) error {
 		return err
 	}
 
+	person := layout.ReadableName(answer.Person)
 	switch {
 	case len(answer.Revoked) > 0:
 		v.showSuccess(answer.Confirmation, "You have revoked all tokens and sessions of %s: %d in all.",
-			answer.Person, len(answer.Revoked))
-		v.adviseTrace(answer.Person)
+			person, len(answer.Revoked))
+		v.adviseTrace(person)
 	case answer.SameName != "":
 		v.showError(layout.BadRequest("nothing is revoked, because %s is a CI token and not a person", answer.SameName))
 	default:
-		v.showError(layout.BadRequest("%s had no tokens or sessions; choose a name from the list", answer.Person))
+		v.showError(layout.BadRequest("%s had no tokens or sessions; choose a name from the list", person))
 	}
 
 	if answer.SameName != "" {
@@ -190,6 +204,19 @@ func revoke(v *pageState) error {
 
 	v.warnOfMadeTokens("This person", answer.Made)
 	return nil
+}
+
+// hasToken reports whether the cluster has a token of the person or, without a person, the token with
+// the given name or id.
+func (v *pageState) hasToken(token, person string) (bool, error) {
+	if err := v.sync(); err != nil {
+		return false, err
+	}
+
+	all, err := call(v, api.ListTokens, api.TokenQuery{Kind: "all", Person: person})
+	return slices.ContainsFunc(all, func(t api.Token) bool {
+		return person != "" || t.ID == token || t.ID == catalog.TokenID(token)
+	}), err
 }
 
 // warnOfMadeTokens names the CI tokens that outlast the revocation of their creator.

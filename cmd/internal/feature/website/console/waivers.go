@@ -78,9 +78,9 @@ func decide(v *pageState, e api.Endpoint[api.WaiverDecision, api.Waiver]) error 
 		}
 	}
 
-	verdict := layout.OK
-	if w.State == api.WaiverOverruled {
-		verdict = layout.Warn
+	verdict := layout.Warn // the waiver is overruled, or a reload finds it withdrawn
+	if w.State == api.WaiverApproved || w.State == api.WaiverDeclined {
+		verdict = layout.OK
 	}
 	v.showOutcome(verdict, w.Confirmation, "The request for %s@%s is %s.", w.Module, w.Version, w.State)
 	v.warn(w.Warnings)
