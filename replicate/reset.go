@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"modmirror/replicate/catalog"
@@ -21,6 +22,15 @@ var ErrNothingToReset = errors.New("there is no node in this directory")
 
 // asidePrefix begins the name of the directory with the files of a node that was reset.
 const asidePrefix = "old-node-"
+
+// BlobDir returns the directory whose store has the blobs of the catalog in dir. That is dir itself,
+// unless [Reset] has moved the catalog there, and left the blobs in the data directory.
+func BlobDir(dir string) string {
+	if abs, err := filepath.Abs(dir); err == nil && strings.HasPrefix(filepath.Base(abs), asidePrefix) {
+		return filepath.Dir(abs)
+	}
+	return dir
+}
 
 // Reset prepares a stopped node's data directory for use by a new node. Blobs and checksum database
 // tiles are kept, which is safe because they are verified before use. Reset moves node.json, the

@@ -18,10 +18,10 @@ import (
 var storedNode = storedKind{
 	name:   "node",
 	record: recordNode,
-	checks: map[string]storedCheck{"upgrade": checkNode, "backup": checkBackup},
+	checks: map[string]storedCheck{"upgrade": checkNode, "backup": checkBackup, "import": checkImport},
 }
 
-// A single node of each release starts with this tree, and its backup can be restored.
+// A single node of each release starts with this tree or is imported, and its backup can be restored.
 func TestNodeOfRelease(t *testing.T) {
 	t.Parallel()
 	storedNode.testAllReleases(t)
@@ -85,6 +85,27 @@ func checkBackup(s *storedSite) {
 
 	s.MustStop(p)
 	s.WantCleanFsck()
+}
+
+func checkImport(s *storedSite) {
+	old := s.Data
+	s.Data = s.file("new")
+	flags := slices.DeleteFunc(s.serveFlags(), func(flag string) bool { return flag == s.KeyFlag() })
+	p := s.Start(flags...)
+	s.MustRun("import", old, "--data-dir", s.Data)
+
+	modules := ruledModulesOf(s.Company)
+	s.WantStatus(p, "/cached-only"+zipAt(modules.public), http.StatusOK)
+	if !s.has(levelOfTokens) {
+		return
+	}
+
+	reader := harness.CompanyLogin(p, s.AddReadToken("reader", harness.CompanyHost))
+	s.WantStatus(reader, "/cached-only"+zipAt(modules.private), http.StatusOK)
+	if s.has(levelOfUploads) {
+		upload := uploadDataOf(s.Company, s.notes.Publisher)
+		s.WantResponse(reader, zipAt(upload.uploaded), http.StatusOK, string(upload.zip()))
+	}
 }
 
 var storedCluster = storedKind{

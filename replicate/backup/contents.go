@@ -5,14 +5,16 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"iter"
 	"os"
 	"path/filepath"
 	"strings"
 
+	"golang.org/x/mod/module"
+
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/report/progress"
 	"modmirror/mirror/store"
+	"modmirror/replicate"
 	"modmirror/replicate/catalog"
 )
 
@@ -22,11 +24,15 @@ func IsDir(path string) bool {
 	return err == nil
 }
 
-// Contents gives access to the module versions in the newest catalog snapshot of a backup, so that
-// they can be imported into another cluster.
+// Contents gives access to the module versions of a stopped node, or in the newest catalog snapshot
+// of a backup, so that they can be imported into another cluster.
 type Contents struct {
-	catalog *checkedCatalog
+	// Unread has an error for each unreadable part of a node's data that may have further versions.
+	Unread []error
+
+	catalog *replicate.Catalog
 	blobs   *store.Store
+	placed  Placed
 	opened  []io.Closer
 }
 
@@ -53,11 +59,12 @@ func (c *Contents) open(ctx context.Context, path, work string, ids Identities) 
 	if err := src.catalog(ctx, file); err != nil {
 		return err
 	}
-	if c.catalog, err = openChecked(ctx, file, &progress.Bar{}); err != nil {
+	checked, err := openChecked(ctx, file, &progress.Bar{})
+	if err != nil {
 		return err
 	}
-	c.opened = append(c.opened, c.catalog)
-	if err := src.matches(c.catalog.manifest); err != nil {
+	c.catalog, c.opened = checked.Catalog, append(c.opened, checked)
+	if err := src.matches(checked.manifest); err != nil {
 		return err
 	}
 
@@ -70,13 +77,21 @@ func (c *Contents) open(ctx context.Context, path, work string, ids Identities) 
 		return err
 	}
 	c.opened = append(c.opened, c.blobs)
-	_, err = src.fill(ctx, &copier{progress: &progress.Bar{}}, c.blobs, work, c.catalog)
+	_, err = src.fill(ctx, &copier{progress: &progress.Bar{}}, c.blobs, work, checked)
 	return err
 }
 
-// Manifests yields the manifest of each version in the backup. It stops after the first error.
-func (c *Contents) Manifests(ctx context.Context) iter.Seq2[artifact.Manifest, error] {
-	return c.catalog.Manifests(ctx)
+// Salvage returns the reader of the versions.
+func (c *Contents) Salvage() catalog.Salvage { return c.catalog.Salvage() }
+
+// Provenance returns who uploaded a version. It is zero if the version came from another source.
+func (c *Contents) Provenance(ctx context.Context, mv module.Version) (artifact.Provenance, error) {
+	return c.catalog.Provenance(ctx, mv)
+}
+
+// IsOnlyInBucket reports whether the zip of m is absent because the node has left it to its bucket.
+func (c *Contents) IsOnlyInBucket(ctx context.Context, m artifact.Manifest) bool {
+	return c.placed.MayLack(ctx, m, artifact.Zip) && !c.blobs.Has(m.Zip)
 }
 
 // Read returns the contents of an .info or go.mod file.
@@ -95,10 +110,11 @@ func (c *Contents) Read(ctx context.Context, ref artifact.Ref) ([]byte, error) {
 
 // Open opens a blob, after checking its digest.
 func (c *Contents) Open(ctx context.Context, ref artifact.Ref) (*os.File, error) {
-	return c.blobs.OpenContext(ctx, ref)
+	f, err := c.blobs.OpenContext(ctx, ref)
+	return f, withUnprovenHint(c.blobs, err)
 }
 
-// Close closes the backup. The caller removes the work directory.
+// Close closes the files. The caller removes the work directory.
 func (c *Contents) Close() (err error) {
 	for _, o := range c.opened {
 		err = errors.Join(err, o.Close())

@@ -63,11 +63,16 @@ Bundles from modmirror export carry their own proofs, so a mirror with --offline
 public modules need no key. Everything else needs --exporter-key. --dry-run checks bundles without a
 mirror.
 
+If DIR is the data directory of a stopped node, such as the replaced-TIME that a restore leaves,
+import copies the versions that the mirror lacks, private ones first. It names the damaged ones and
+goes on. It leaves out the versions that were removed there, and copies no tokens or rules.
+
 If DIR is the directory ledger of a former node, import copies its download history instead.
 
 The exit code is 1 if a version was left out or a hash differs.`,
 		Example: `  modmirror import /var/lib/athens --go-sum ~/src --dry-run
   modmirror import "$(go env GOMODCACHE)"
+  modmirror import /var/lib/modmirror/replaced-20270102T030405.000Z
   modmirror import s3://acme-athens --bucket-region eu-central-1
   modmirror import https://nexus.example.com/repository/go --from-user ci --from-password-file pw
   modmirror import /media/usb/week1*.tar --exporter-key outer.key`,
@@ -154,7 +159,7 @@ func (c *importRun) run(cmd *cobra.Command, args []string) error {
 }
 
 // importStore imports from any source other than a bundle: a directory, an archive, a backup, a
-// bucket or a module proxy.
+// stopped node, a bucket or a module proxy.
 func (c *importRun) importStore(cmd *cobra.Command, from string, ids backup.Identities) error {
 	conn, err := c.node.DialWithRetries(cmd.Context(), retryConfig(c.bar))
 	if err != nil {
@@ -163,7 +168,8 @@ func (c *importRun) importStore(cmd *cobra.Command, from string, ids backup.Iden
 	defer conn.Close()
 	c.Target = importer.NewRemote(conn, c.Jobs)
 
-	if fi, statErr := os.Stat(from); statErr == nil && fi.IsDir() && !backup.IsDir(from) {
+	isOfMirror := backup.IsDir(from) || backup.IsNodeDir(from)
+	if fi, statErr := os.Stat(from); statErr == nil && fi.IsDir() && !isOfMirror {
 		c.Source, err = source.OpenDir(cmd.Context(), from)
 	} else {
 		var tempDir string

@@ -21,6 +21,9 @@ type Offer struct {
 	// ZipSum is the go.sum hash of the zip. It is set only if a private version is imported without
 	// its zip.
 	ZipSum string
+	// Provenance is set if a client has uploaded the version to the mirror that it comes from. The
+	// version then stays an upload, whose loss a restore reports.
+	Provenance *artifact.Provenance
 }
 
 // body returns a reader for the file of kind k, and its size. The reader is nil if the offer does
@@ -87,6 +90,9 @@ func (g *Gate) Stage(ctx context.Context, current artifact.Manifest, offer Offer
 			quiet:    true,
 			noSpread: true,
 			staged:   true,
+		}
+		if man.Record.IsZero() { // a new private version
+			in.upload = offer.Provenance
 		}
 		in.modSum = func(context.Context) (string, error) { return artifact.ModSum(offer.Mod), nil }
 		s.parts = append(s.parts, in)

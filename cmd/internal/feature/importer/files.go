@@ -20,7 +20,7 @@ type versionFiles struct {
 // open reads a version's files from the source. It ignores a malformed .info file, because the
 // mirror can do without it.
 func (f *versionFiles) open(ctx context.Context, v source.Version) error {
-	f.Module = v.Module
+	f.Module, f.Provenance = v.Module, v.Provenance
 	info, err := v.Read(ctx, artifact.Info)
 	if err == nil {
 		f.Info, err = artifact.CanonicalInfo(info, v.Module)

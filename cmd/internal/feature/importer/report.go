@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/mod/module"
 
+	"modmirror/cmd/internal/feature/importer/source"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk"
 )
@@ -28,6 +29,9 @@ const (
 	Incomplete Kind = "incomplete"
 	// Invalid means that a file failed verification.
 	Invalid Kind = "invalid"
+	// Damaged means that a stopped node or a backup has lost one of the version's files, or a part of
+	// its catalog.
+	Damaged Kind = "damaged"
 	// Unknown means that the checksum database has no record of the version.
 	Unknown Kind = "unknown"
 	// Refused means that the mirror or the source refuses to serve the version.
@@ -44,9 +48,11 @@ var advice = map[Kind]string{
 	Missing:    "run modmirror warm on the go.sum files while the old proxy is the upstream of these modules",
 	Incomplete: fetchedLater,
 	Invalid:    "the source has damaged or altered files; " + fetchedLater,
-	Unknown:    "if these modules are private, add them to `private`, run modmirror reload, and import again",
-	Refused:    "see the reasons above",
-	Failed:     "run the same command again",
+	Damaged: "the mirror fetches these versions again if a source has them; " +
+		"for an upload, import another node's directory or a backup, or publish its original files again",
+	Unknown: "if these modules are private, add them to `private`, run modmirror reload, and import again",
+	Refused: "see the reasons above",
+	Failed:  "run the same command again",
 }
 
 // Problem describes why a version was not imported, or a hash mismatch that was found for it.
@@ -175,6 +181,8 @@ func classify(err error) (Kind, string) {
 		artifact.ErrPolicy, artifact.ErrBadRequest, artifact.ErrVerification, artifact.ErrUnavailable, errIncomplete)
 
 	switch {
+	case errors.As(err, new(*source.DamageError)):
+		return Damaged, text
 	case errors.Is(err, errIncomplete):
 		return Incomplete, text
 	case errors.Is(err, artifact.ErrUnrecorded):

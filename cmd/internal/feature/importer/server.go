@@ -2,6 +2,7 @@ package importer
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"io"
 	"net/url"
@@ -131,6 +132,12 @@ func moduleOf(q url.Values) module.Version {
 // for the caller to read through the offer's Zip field.
 func readOffer(ctx context.Context, query url.Values, body io.Reader) (gate.Offer, error) {
 	offer := gate.Offer{Module: moduleOf(query), ZipSum: query.Get("zipsum")}
+	if text := query.Get("provenance"); text != "" {
+		if err := json.Unmarshal([]byte(text), &offer.Provenance); err != nil {
+			return offer, artifact.BadRequest("provenance: %v", err)
+		}
+	}
+
 	for _, kind := range []artifact.Kind{artifact.Info, artifact.Mod, artifact.Zip} {
 		if !query.Has(kind.String()) {
 			continue

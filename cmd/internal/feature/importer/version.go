@@ -116,12 +116,13 @@ func (r *run) importPrivate(ctx context.Context, v source.Version, state api.Imp
 	goSum := r.Sums.Versions[v.Module]
 
 	var upload versionFiles
-	if err := upload.open(ctx, v); err != nil {
-		return out, err
-	}
 	defer upload.close()
 
-	modSum, zipSum, err := upload.sums(ctx)
+	var modSum, zipSum string
+	err := upload.open(ctx, v)
+	if err == nil {
+		modSum, zipSum, err = upload.sums(ctx)
+	}
 	// Unless the source has itself recorded the version as private, or a go.sum file lists the hash
 	// of its go.mod, check the go.mod against the copy inside the zip.
 	if err == nil && !v.Private && !goSum.Has(artifact.Mod, modSum) {

@@ -19,9 +19,13 @@ import (
 	"modmirror/replicate/catalog"
 )
 
-// Open opens a modmirror backup, or a zip or tar archive of a module store. It detects the format
-// from the content. Temporary files go into the work directory, which must be empty.
+// Open opens a stopped node's directory, a modmirror backup, or a zip or tar archive of a module
+// store. It detects the format from the content. Temporary files go into the work directory, which
+// must be empty.
 func Open(ctx context.Context, name, work string, ids backup.Identities) (Source, error) {
+	if backup.IsNodeDir(name) {
+		return openNode(ctx, name, work)
+	}
 	if fi, err := os.Stat(name); err != nil || !fi.Mode().IsRegular() {
 		return OpenBackup(ctx, name, work, ids)
 	}

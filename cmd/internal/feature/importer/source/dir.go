@@ -66,7 +66,7 @@ func OpenDir(ctx context.Context, root string) (Source, error) {
 	return nil, fmt.Errorf("%s %w", root, errNoVersions)
 }
 
-var errNoVersions = errors.New("has no module versions: expected MODULE/VERSION/source.zip, MODULE/@v/VERSION.zip, or a backup of modmirror")
+var errNoVersions = errors.New("has no module versions: expected MODULE/VERSION/source.zip, MODULE/@v/VERSION.zip, or a backup or data directory of modmirror")
 
 func (d *dirSource) Describe() (string, int) { return d.layout, d.versions }
 func (d *dirSource) Close() error            { return nil }

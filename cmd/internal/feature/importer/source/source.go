@@ -7,7 +7,7 @@
 //     goproxy, the module cache, and Artifactory exports.
 //   - A bucket in either layout, which is read directly.
 //   - A zip or tar archive of such a directory. The tar file may be compressed.
-//   - A modmirror backup in any format.
+//   - A modmirror backup in any format, or the data directory of a stopped node.
 //   - A module proxy over HTTP. Its versions are listed using the Athens catalog, the Nexus assets
 //     API, or go.sum files.
 //
@@ -56,6 +56,8 @@ type Version struct {
 	// ZipSum is the signed go.sum hash of the zip. It is set only for a private version whose zip
 	// is not included in the source.
 	ZipSum string
+	// Provenance is set if the source is a mirror to which a client has uploaded the version.
+	Provenance *artifact.Provenance
 	// Err is set if part of the source could not be read. In that case Module.Path may be the name
 	// of the unreadable file instead of a module path.
 	Err error
