@@ -10,8 +10,9 @@
 //	no such version   The site reports it, and keeps serving it, because it may have the last copy.
 //	no response       The site reports that, and keeps serving the version.
 //
-// In the last three cases, the request is repeated until the hashes are the same. These versions
-// are listed in the file [Name], so a refusal outlasts a restart while the primary is unreachable.
+// In the last three cases, the request is repeated, ever less often, until the hashes are the same.
+// These versions are listed in the file [Name], so a refusal outlasts a restart while the primary is
+// unreachable.
 package records
 
 import (
@@ -79,6 +80,9 @@ const (
 	// a load balancer with two clusters, its id changes all the time.
 	pausePerVersion = 500 * time.Millisecond
 	maxPause        = 5 * time.Minute
+	// A request for a lost version can reach the git host, so the pause also grows with each repetition.
+	firstBackoff = 500 * time.Millisecond
+	maxBackoff   = time.Minute
 )
 
 // result says why a version does not match the primary's. It is a stored format.
@@ -100,9 +104,10 @@ type Checker struct {
 	epoch  atomic.Uint64
 
 	// Only Run uses these fields.
-	cluster     string    // the primary's id at the last comparison of all versions; "" if one is due
-	repeatAt    time.Time // when the versions in results are compared again
-	repeatAllAt time.Time // the earliest time for another comparison of all versions
+	cluster     string        // the primary's id at the last comparison of all versions; "" if one is due
+	repeatAt    time.Time     // when the versions in results are compared again
+	repeatAllAt time.Time     // the earliest time for another comparison of all versions
+	backoff     time.Duration // is added to the next pause
 	saved       file
 
 	mu      sync.RWMutex
@@ -187,7 +192,13 @@ func (k *Checker) step(ctx context.Context) error {
 		k.cluster, k.repeatAllAt = cluster, afterPause(versions)
 	}
 
-	k.repeatAt = afterPause(k.unsettled(context.WithoutCancel(ctx)))
+	versions = k.unsettled(context.WithoutCancel(ctx))
+	if isNew || cluster == "" || len(versions) == 0 {
+		k.backoff = 0
+	} else {
+		k.backoff = min(max(2*k.backoff, firstBackoff), maxBackoff)
+	}
+	k.repeatAt = afterPause(versions).Add(k.backoff)
 	return k.save()
 }
 

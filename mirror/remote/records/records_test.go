@@ -92,13 +92,13 @@ func (s *site) start() {
 	s.stop = func() { cancel(); running.Wait() }
 }
 
-// set changes the primary, and lets a simulated minute pass.
+// set changes the primary, and lets the longest pause pass in simulated time.
 func (s *site) set(p primaryState) {
 	s.mu.Lock()
 	s.primary = p
 	s.mu.Unlock()
 
-	time.Sleep(time.Minute)
+	time.Sleep(maxBackoff + time.Second)
 	synctest.Wait()
 }
 
@@ -146,8 +146,17 @@ func TestChecker(t *testing.T) {
 			s.want(refused, "other content")
 
 			s.stop()
-			if limit := 2*int(time.Minute/pausePerVersion) + 3; s.requests > limit {
+			if limit := 2*int((maxBackoff+time.Second)/pausePerVersion) + 3; s.requests > limit {
 				t.Errorf("got %d requests, want at most %d", s.requests, limit)
+			}
+		},
+		"a lost version is requested ever less often": func(t *testing.T, s *site) {
+			for range 10 {
+				s.set(lostIt)
+			}
+			s.stop()
+			if s.requests < 10 || s.requests > 20 {
+				t.Errorf("got %d requests in ten minutes, want 10 to 20", s.requests)
 			}
 		},
 		"a lost version returns with the same content": func(_ *testing.T, s *site) {
