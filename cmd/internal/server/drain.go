@@ -65,6 +65,7 @@ func drain(ctx context.Context, c config.Node, n *Node, srv clientServer, handOv
 	}
 	<-requestsDone
 
+	n.logins.FlushUses(context.WithoutCancel(ctx))
 	if n.backup.Writes() {
 		n.backup.Flush(context.WithoutCancel(ctx))
 	}

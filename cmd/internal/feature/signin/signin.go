@@ -11,9 +11,7 @@ import (
 
 	"modmirror/cmd/internal/config"
 	"modmirror/mirror/auth"
-	"modmirror/mirror/base/task"
 	"modmirror/replicate"
-	"modmirror/replicate/catalog"
 	"modmirror/replicate/cluster"
 	"modmirror/replicate/tokens"
 )
@@ -78,22 +76,3 @@ func Open(parts Config) (*Credentials, error) {
 
 // Close stops the background work of the issuers.
 func (c *Credentials) Close() { c.Issuers.use(nil) }
-
-// tokenUseInterval is how often the node records token usage in the catalog. The use of any one
-// token is recorded at most once a day.
-const tokenUseInterval = 5 * time.Minute
-
-// RecordUses periodically writes the last-used date of tokens to the catalog. It runs until
-// ctx is done.
-func (c *Credentials) RecordUses(ctx context.Context) {
-	commit := func(ids []string) error { return c.config.Replica.Tokens.TokensUsed(ctx, c.People.Now(), ids) }
-	for task.Sleep(ctx, tokenUseInterval) {
-		var err error
-		for more := true; more && err == nil; {
-			more, err = c.Access.RecordUses(catalog.MaxUsed, commit)
-		}
-		if err != nil {
-			c.config.Log.Debug("the last use of tokens is not recorded yet", "err", err)
-		}
-	}
-}
