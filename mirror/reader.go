@@ -54,6 +54,10 @@ func (m *Mirror) mayRead(rd *reader, modulePath string) (err error) {
 	rd.audience, err = m.guard.MayRead(rd.request, modulePath)
 	rd.dependsOnLogin = rd.dependsOnLogin || rd.audience == guard.Readers
 	rd.hidePath = rd.hidePath || err != nil || m.config.Private.PrimaryMayWithhold(modulePath)
+
+	if err == nil && rd.audience == guard.Readers {
+		rd.watch.Require(modulePath)
+	}
 	return err
 }
 

@@ -25,9 +25,14 @@ const tokenChecks = 250 * time.Millisecond
 type oneToken struct {
 	err     atomic.Pointer[error]
 	refused atomic.Int64 // questions that were answered with err
+
+	isNarrowed atomic.Bool // the login is valid, but may read no module
 }
 
-func (a *oneToken) May(*http.Request, string) error {
+func (a *oneToken) May(_ *http.Request, modulePath string) error {
+	if a.isNarrowed.Load() && modulePath != "" {
+		return artifact.ErrPolicy
+	}
 	if err := a.err.Load(); err != nil {
 		a.refused.Add(1)
 		return *err
@@ -90,6 +95,15 @@ func TestRevocationEndsADownload(t *testing.T) {
 			if n, err := io.Copy(io.Discard, resp.Body); err == nil {
 				t.Errorf("after %v, the client got all %d bytes", ending, n)
 			}
+		}
+
+		token.err.Store(nil)
+		resp := g.Begin("/example.com/plans/@v/v1.0.0.zip")
+		token.isNarrowed.Store(true)
+		time.Sleep(tokenChecks)
+		synctest.Wait()
+		if n, err := io.Copy(io.Discard, resp.Body); err == nil {
+			t.Errorf("after the loss of its permission, the client got all %d bytes", n)
 		}
 	})
 }

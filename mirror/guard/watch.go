@@ -20,8 +20,8 @@ type Stopper interface {
 	Stop()
 }
 
-// Watch aborts a request when its credential is revoked or expires. Embed it in the request's state
-// to avoid an allocation. The zero value is inactive.
+// Watch aborts a request when its credential is revoked, expires or loses the permission. Embed it
+// in the request's state to avoid an allocation. The zero value is inactive.
 type Watch struct {
 	list *watchList
 	ctx  context.Context // the request's context
@@ -32,6 +32,9 @@ type Watch struct {
 	revokedErr    atomic.Pointer[error] // the result of Err; nil while the request is authorized
 	mayExpire     atomic.Bool           // set by AllowExpiry
 	expired       atomic.Bool           // the credential has expired, but AllowExpiry lets the request finish
+	// required points to requiredPath once Require has set that.
+	required     atomic.Pointer[string]
+	requiredPath string
 
 	prev, next *Watch // guarded by list.mu
 	inList     bool   // whether the Watch is in the list; guarded by list.mu
@@ -72,6 +75,15 @@ func (g *Guard) Watch(w *Watch, r *http.Request, stopper Stopper) {
 	if !list.timerActive {
 		list.timerActive = true
 		time.AfterFunc(watchEvery, list.check)
+	}
+}
+
+// Require also aborts the request if the credential may no longer read a module; see [Access.May].
+// Only the first call counts.
+func (w *Watch) Require(modulePath string) {
+	if w.required.Load() == nil {
+		w.requiredPath = modulePath
+		w.required.Store(&w.requiredPath)
 	}
 }
 
@@ -126,8 +138,12 @@ func (w *Watch) Check() error {
 	}
 
 	r := &http.Request{Header: http.Header{"Authorization": w.authorization}}
-	const loginOnly = "" // see Access.May
-	err := w.list.guard.LoggedIn(r.WithContext(w.ctx), loginOnly)
+	modulePath := "" // checks only the login
+	if required := w.required.Load(); required != nil {
+		modulePath = *required
+	}
+
+	err := w.list.guard.LoggedIn(r.WithContext(w.ctx), modulePath)
 	if err == nil {
 		w.revokedErr.CompareAndSwap(last, nil)
 		return w.Err()

@@ -3,6 +3,7 @@ package catalog
 // The values of [Audit.Action]. They are stored in the catalog, so their text never changes.
 const (
 	ActionTokenAdd       = "token add"
+	ActionTokenEdit      = "token edit"
 	ActionTokenRevoke    = "token revoke"
 	ActionTokenRevokeOwn = "token revoke own"
 	ActionTokenRotate    = "token rotate"

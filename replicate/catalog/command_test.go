@@ -54,6 +54,7 @@ func someCommands(tb testing.TB) []Command {
 		IssueCommand{Token: Token{Kind: Session, Hash: [32]byte{6}, Claims: `{"hd":"a"}`, Created: when}, Began: when},
 		RevokeOwnedCommand{Owner: "person a@example.com", At: when, By: "root@host1"},
 		RotateCommand{Token: Token{Name: "ci", Hash: [32]byte{3}, Created: when, By: "root@host1"}, Overlap: 60},
+		EditCommand{Name: "ci", Read: []string{"a.example", "b.example"}, KeepsPublish: true, At: when, By: "root@host1"},
 		SweepCommand{At: when.Unix()},
 		OwnBindCommand{"own.example.com", "s3://b/p", 3},
 		OwnReleaseCommand{"own.example.com", "s3://b/p", 4},

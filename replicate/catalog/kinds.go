@@ -68,6 +68,7 @@ var (
 	kindMigrate         = defineKind(55, sourceLineLevel, decodeMigrateCommand)
 	kindAdoptWithForms  = defineKind(56, sourceLineLevel, decodeAdoptWithForms)
 	kindModuleFacts     = defineKind(57, moduleLevel, decodeModuleFacts)
+	kindEdit            = defineKind(58, editLevel, decodeEdit)
 )
 
 // defineKind sets these variables while the package is initialized.

@@ -11,6 +11,7 @@ import (
 // From revokedLevel on, the catalog keeps the hash of each revoked or rotated secret until that
 // secret would have expired. Two catalogs with a common past can then be compared without a clock:
 // a token that only one of them has was either revoked in the other, or never known there.
+// The withdrawal of a pattern leaves such a hash too; see [Grant].
 
 // losesRevocations reports whether a cluster at the given level can revoke a token without a trace.
 // A new cluster cannot, because it has no tokens until its level rises.

@@ -59,6 +59,7 @@ func TestFreshnessRefusesOnlyWhatDependsOnTheMissingRule(t *testing.T) {
 	for action, missing := range map[string]Rule{
 		"token add": NewTokens, "token revoke": RevokedTokens, "remove": VersionRules, "policy apply": VersionRules, "an act of a later release": VersionRules,
 		"token revoke own": RevokedTokens, "token rotate": RevokedTokens, "token shrink": RevokedTokens,
+		"token edit": RevokedTokens,
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			all := []string{"token add", "token revoke", "remove"}

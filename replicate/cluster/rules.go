@@ -39,7 +39,8 @@ func ruleChangedBy(action string) (_ Rule, ok bool) {
 	switch action {
 	case catalog.ActionTokenAdd:
 		return NewTokens, true
-	case catalog.ActionTokenRevoke, catalog.ActionTokenRevokeOwn, catalog.ActionTokenRotate, catalog.ActionTokenShrink:
+	case catalog.ActionTokenRevoke, catalog.ActionTokenRevokeOwn, catalog.ActionTokenRotate, catalog.ActionTokenShrink,
+		catalog.ActionTokenEdit:
 		return RevokedTokens, true
 	case catalog.ActionWaiverDecline, catalog.ActionViewRefused, catalog.ActionUpload,
 		catalog.ActionTagMove, catalog.ActionTagDismiss, catalog.ActionFinalize:

@@ -2,6 +2,8 @@ package history
 
 import (
 	"cmp"
+	"crypto/sha256"
+	"encoding/hex"
 	"slices"
 	"strings"
 	"time"
@@ -55,8 +57,8 @@ func Lacks(ours, theirs State) (c Changes) {
 func (c *Changes) addTokens(ours, theirs State) {
 	isEnded := map[string]bool{} // by id
 	for hash, t := range ours.Tokens {
-		their, isValid := theirs.Tokens[hash]
-		isEnded[t.ID] = isValid && isCurtailed(t, their) || !isValid && theirs.Revoked[hash]
+		_, isValid := theirs.Tokens[hash]
+		isEnded[t.ID] = isValid && isCurtailed(hash, ours, theirs) || !isValid && theirs.Revoked[hash]
 	}
 
 	for hash, t := range ours.Tokens {
@@ -79,12 +81,37 @@ func (c *Changes) addTokens(ours, theirs State) {
 	slices.Sort(c.Tokens)
 }
 
-// isCurtailed reports whether the other history has rotated a token or reduced its permissions. No
-// command can copy such a change, so it counts as a revocation.
-func isCurtailed(ours, theirs Token) bool {
-	isRotated := ours.Kind == catalog.CI && theirs.Kind == catalog.Rotated
-	keepsPatterns := catalog.Covers(theirs.Read, ours.Read) && catalog.Covers(theirs.Publish, ours.Publish)
-	return isRotated || ours.Admin && !theirs.Admin || !keepsPatterns
+// isCurtailed reports whether the other history has rotated a token or reduced its permissions. Such
+// a change is not copied, but counts as a revocation.
+func isCurtailed(hash string, ours, theirs State) bool {
+	our, their := ours.Tokens[hash], theirs.Tokens[hash]
+	isRotated := our.Kind == catalog.CI && their.Kind == catalog.Rotated
+	if isRotated || our.Admin && !their.Admin {
+		return true
+	}
+
+	// A person's token never gains a pattern. Any other may have gained it here.
+	isPersons := catalog.Token{Owner: our.Owner}.Person() != ""
+	return slices.ContainsFunc(catalog.Grants(our.Read, our.Publish), func(g catalog.Grant) bool {
+		return !their.covers(g) && (isPersons || hasWithdrawn(hash, g, ours, theirs))
+	})
+}
+
+func (t Token) covers(g catalog.Grant) bool {
+	if g.Publishes {
+		return catalog.Covers(t.Publish, []string{g.Pattern})
+	}
+	return catalog.Covers(t.Read, []string{g.Pattern})
+}
+
+// hasWithdrawn reports whether theirs has withdrawn a grant from a token more often than ours.
+func hasWithdrawn(hash string, g catalog.Grant, ours, theirs State) bool {
+	var secretHash [sha256.Size]byte
+	decoded, _ := hex.DecodeString(hash) // it is a result of HashText
+	copy(secretHash[:], decoded)
+
+	next := g.NextWithdrawal(secretHash, func(h [sha256.Size]byte) bool { return ours.Revoked[HashText(h)] })
+	return theirs.Revoked[HashText(next)]
 }
 
 func (c *Changes) addVersionRules(ours, theirs State) {

@@ -1,6 +1,7 @@
 package history
 
 import (
+	"errors"
 	"slices"
 	"strings"
 	"testing"
@@ -24,7 +25,7 @@ func TestWhichTokensCountAsRevoked(t *testing.T) {
 	ci := newToken("ci")
 	former := Token{Hash: "ci", ID: "former", Kind: catalog.Rotated, Owner: "token ci"}
 	derived := Token{Hash: "derived", ID: "derived", Kind: catalog.Session, Owner: "token ci", Parent: "ci"}
-	wide := Token{Hash: "p", ID: "p", Kind: catalog.Personal, Owner: "person", Read: []string{"corp.example"}}
+	wide := Token{Hash: "p", ID: "p", Kind: catalog.Personal, Owner: "person a", Read: []string{"corp.example"}}
 	narrow := wide
 	narrow.Read = []string{"corp.example/team"}
 
@@ -38,11 +39,60 @@ func TestWhichTokensCountAsRevoked(t *testing.T) {
 		{"made here from one that is revoked there", withTokens("", ci, derived), withTokens("ci"), []string{"ci", "token ci"}},
 		{"rotated there", withTokens("", ci), withTokens("ci", former), []string{"ci"}},
 		{"rotated before the copy", withTokens("ci", former), withTokens("ci", former), nil},
-		{"with fewer permissions there", withTokens("", wide), withTokens("", narrow), []string{"person"}},
+		{"with fewer permissions there", withTokens("", wide), withTokens("", narrow), []string{"person a"}},
 		{"with fewer permissions here", withTokens("", narrow), withTokens("", wide), nil},
 	} {
 		if got := Lacks(tt.ours, tt.theirs).Revoked; !slices.Equal(got, tt.want) {
 			t.Errorf("a token that is %s: Revoked = %q, want %q", tt.name, got, tt.want)
+		}
+	}
+}
+
+// stateAfterEdits returns the state of a catalog whose token has had the given lists of read patterns,
+// one after another.
+func stateAfterEdits(t *testing.T, lists string) State {
+	t.Helper()
+	now := time.Date(2026, 3, 4, 0, 0, 0, 0, time.UTC)
+	commands := []catalog.Command{
+		catalog.LevelCommand{Level: catalog.NewestLevel},
+		catalog.TokenCommand{Token: catalog.Token{Name: "ci", Created: now, By: "root"}},
+	}
+	for list := range strings.FieldsSeq(lists) {
+		now = now.Add(time.Second)
+		commands = append(commands, catalog.EditCommand{Name: "ci", Read: strings.Split(list, ","), At: now, By: "root"})
+	}
+
+	path := catalog.Path(t.TempDir())
+	c := catalog.New(path, nil)
+	if err := errors.Join(catalog.Create(path), catalog.Repeat(path, commands, now, now), c.Open(true)); err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+
+	var s State
+	if err := s.readTokens(t.Context(), &c.Reader, now); err != nil {
+		t.Fatal(err)
+	}
+	return s
+}
+
+func TestOnlyAWithdrawnPatternCountsAsARevocation(t *testing.T) {
+	for _, tt := range []struct {
+		name, ours, theirs string
+		want               bool
+	}{
+		{"narrowed there", "a.b", "a.b a.b/x", true},
+		{"widened here", "a.b/x a.b", "a.b/x", false},
+		{"widened there", "a.b/x", "a.b/x a.b", false},
+		{"replaced here", "a.b c.d", "a.b", false},
+		{"widened and then replaced there", "a.b/x", "a.b/x a.b c.d", true},
+		{"withdrawn and granted again there", "a.b", "a.b c.d a.b", false},
+		{"granted again here", "a.b c.d a.b", "a.b c.d", false},
+		{"withdrawn a second time there", "a.b c.d a.b", "a.b c.d a.b c.d", true},
+		{"narrowed differently on both sides", "a.b,c.d a.b", "a.b,c.d c.d", true},
+	} {
+		if got := Lacks(stateAfterEdits(t, tt.ours), stateAfterEdits(t, tt.theirs)).Revoked; len(got) > 0 != tt.want {
+			t.Errorf("a token that is %s: Revoked = %q, want a revocation: %v", tt.name, got, tt.want)
 		}
 	}
 }
