@@ -335,6 +335,7 @@ func guardRows() map[string][]guardRow {
 		"/v1/me/tokens/revoke": {
 			{method: "POST", url: "/v1/me/tokens/revoke", body: "[", want: wantLogin("", http.StatusBadRequest)},
 		},
+		"/v1/tokens/edit":   adminRows("/v1/tokens/edit")[1:],
 		"/v1/tokens/rotate": adminRows("/v1/tokens/rotate")[1:],
 
 		"/v1/edge/poll":    forEdges("poll"),

@@ -469,6 +469,8 @@ func TestOpenPolls(t *testing.T) {
 	t.Parallel()
 	s := harness.NewCompany(t, 0)
 	p := s.Start("--drain-timeout", "20s")
+	removal := []string{"remove", "example.com/bad@v1.0.0", "--reason", "test"}
+	s.MustRun(append(removal, "--data-dir", s.Data)...)
 	secret, _, _ := edge.ParseToken(s.MustRun("token", "add", "paris", "--edge", "--data-dir", s.Data))
 	q := edge.Poll{Report: edge.Report{Instance: "AAAAAAAA"}}
 	poll := func(q edge.Poll) (int, string) {
@@ -497,7 +499,8 @@ func TestOpenPolls(t *testing.T) {
 	}
 	var g sync.WaitGroup
 	s.AddReadToken("ci", linkTeam)
-	for i, change := range [][]string{{"token", "revoke", "ci"}, {"remove", "example.com/bad@v1.0.0", "--reason", "test"}} {
+	// These changes wait for no confirmation, which the polls of this test would not send.
+	for i, change := range [][]string{{"token", "rotate", "ci"}, append(removal, "--undo")} {
 		catchUp()
 		q.Report.Instance = fmt.Sprint("CHANGED", i)
 		waitEnds := time.Now().Add(time.Duration(q.Wait) * time.Second)

@@ -57,6 +57,10 @@ func TestEdgeLinkWithRelease(t *testing.T) {
 			o.WaitStatus(edge, zipAt(modules.removed), http.StatusForbidden)
 			modules.check(edge, token)
 
+			if tt.centre == current { // it waits for the edge's confirmation
+				o.runAtCentre("token", "edit", "builder", "--read", "other.example")
+				o.WantStatus(reader, zipAt(modules.private), http.StatusForbidden)
+			}
 			o.runAtCentre("token", "revoke", "builder")
 			o.WaitStatus(reader, zipAt(modules.private), http.StatusUnauthorized)
 

@@ -11,6 +11,7 @@ import (
 // needs no entry if it only reads, or if its handler says that itself.
 var consequences = map[*Spec]string{
 	AddToken.Spec:          "no token is added",
+	EditToken.Spec:         "the new permissions are not in force",
 	RotateToken.Spec:       "the token is not rotated",
 	RevokeToken.Spec:       "the revocation is not in force",
 	RevokePerson.Spec:      "the revocation is not in force",

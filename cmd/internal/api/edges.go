@@ -8,11 +8,11 @@ import (
 // The states of an [Edge].
 const (
 	EdgeCurrent = "current"
-	// EdgeBehind means that the edge is polling, but is late in applying new rules or uploading its
-	// ledger.
+	// EdgeBehind means that the edge is polling, but that its polls fail, or that it is late in applying
+	// new rules or uploading its ledger.
 	EdgeBehind = "behind"
-	// EdgeSilent means that the edge has not polled for a minute, so it may be enforcing outdated
-	// rules.
+	// EdgeSilent means that the edge has not polled for a minute, or has not confirmed a revocation or
+	// removal, so it may be enforcing outdated rules.
 	EdgeSilent = "silent"
 	// EdgeStopped means that the edge's instances have reported a shutdown.
 	EdgeStopped = "stopped"
@@ -26,9 +26,9 @@ type Edge struct {
 	Name    string `json:"name"`
 	State   string `json:"state"`
 	Running int    `json:"running"` // number of instances that are actively polling
-	Silent  int    `json:"silent"`  // number of instances that stopped polling in the last hour
-	// Seen is the time of the last poll. It is zero if the edge has not polled since the nodes
-	// started.
+	Silent  int    `json:"silent"`  // number of instances that fell silent in the last hour
+	// Seen is the time of the last poll. It is zero if the edge has not polled, or not since a
+	// restore.
 	Seen time.Time `json:"seen,omitzero"`
 	// Lag is how long the edge's rules may have been out of date, in seconds.
 	Lag int64 `json:"lag"`
@@ -89,11 +89,12 @@ func (e Edge) String() string {
 // SilenceAdvice says what it means that e has missed a change, and what to do. It is for an edge of
 // which some or all instances are silent.
 func (e Edge) SilenceAdvice() string {
-	const effect = "it keeps its old rules and tokens until it reaches this mirror again: repair its link, or stop it."
+	const effect = "it keeps its old rules and tokens until it reaches this mirror again: " +
+		"run modmirror status there, and repair its link or stop it."
 	if e.Running > 0 {
-		return fmt.Sprintf("%d of the %d edges with this token stopped polling. If such an edge is running, %s "+
+		return fmt.Sprintf("%d of the %d edges with this token did not confirm it. If such an edge is running, %s "+
 			"One that is gone is forgotten after an hour.", e.Silent, e.Silent+e.Running, effect)
 	}
-	return "it has stopped polling. If it is running, " + effect +
+	return "no confirmation has arrived. If it is running, " + effect +
 		" If it is gone for good, retire it: modmirror token revoke " + e.Name
 }

@@ -21,6 +21,7 @@ const kib = 1 << 10
 var (
 	ListTokens   = Get[TokenQuery, []Token]("/v1/tokens", Admin)
 	AddToken     = Post[TokenRequest, Token]("/v1/tokens", Admin, 8*kib)
+	EditToken    = Post[TokenEdit, Token]("/v1/tokens/edit", Admin, 8*kib)
 	RotateToken  = Post[Rotation, Token]("/v1/tokens/rotate", Admin, 4*kib)
 	RevokeToken  = Post[Revocation, Token]("/v1/tokens/revoke", Admin, 4*kib)
 	RevokePerson = variant[PersonRevoked](RevokeToken, func(q Revocation) bool { return q.Person != "" })

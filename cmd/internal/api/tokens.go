@@ -81,6 +81,30 @@ func normalizePatterns(texts []string) (patterns []string, err error) {
 // MaxTokenLifetime is the longest lifetime of a token that expires.
 const MaxTokenLifetime = 100 * 365 * 24 * time.Hour
 
+// TokenEdit is the body of POST /v1/tokens/edit. A nil list stays as it is, and an empty one is cleared.
+type TokenEdit struct {
+	Name    string    `json:"name"`
+	Read    *[]string `json:"read,omitempty"`
+	Publish *[]string `json:"publish,omitempty"`
+	By      string    `json:"by"`
+}
+
+// Command returns the command that makes the edit.
+func (q TokenEdit) Command(now time.Time) (c catalog.EditCommand, err error) {
+	c = catalog.EditCommand{Name: q.Name, KeepsRead: q.Read == nil, KeepsPublish: q.Publish == nil, At: now, By: q.By}
+	if c.KeepsRead && c.KeepsPublish {
+		return c, errors.New(`set "read" or "publish"`)
+	}
+
+	if !c.KeepsRead {
+		c.Read, err = normalizePatterns(*q.Read)
+	}
+	if err == nil && !c.KeepsPublish {
+		c.Publish, err = normalizePatterns(*q.Publish)
+	}
+	return c, err
+}
+
 // Rotation is the body of POST /v1/tokens/rotate.
 type Rotation struct {
 	Name string `json:"name"`
@@ -123,7 +147,7 @@ type Token struct {
 	Used    time.Time `json:"used,omitzero"`     // day of last use; zero if never used
 	Current bool      `json:"current,omitempty"` // this request was made with the token
 
-	Warnings []string `json:"warnings,omitempty"` // set only when a token is created
+	Warnings []string `json:"warnings,omitempty"` // set only when a token is created or edited
 	// Key is the cluster's public key. It is set only when an edge's token is created or rotated.
 	Key string `json:"key,omitempty"`
 	// Made is like [PersonRevoked.Made], for the holder of an admin token. Only a revocation sets it.

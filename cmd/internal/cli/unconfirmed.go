@@ -16,6 +16,10 @@ const unconfirmedHelp = `
 If a node has not applied the change, the command names it and exits with 1. The change stays
 committed, and that node applies it when it catches up.`
 
+// unconfirmedEdgeHelp follows unconfirmedHelp if the command also waits for edges.
+const unconfirmedEdgeHelp = `
+The same holds for a running edge that does not confirm the change within 10 seconds.`
+
 // requireConfirmed names the nodes and edges that have not applied a change, and returns an error if
 // there are any. It is for changes that restrict access, which they may still grant.
 func requireConfirmed(w io.Writer, c api.Confirmation) error {

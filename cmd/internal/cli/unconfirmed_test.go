@@ -53,6 +53,8 @@ func TestRevocationsAndRemovalsFailWhileAnEdgeIsSilent(t *testing.T) {
 	revoked := mirrorThatSends(t, api.Token{Name: "ci", Confirmation: silent})
 	wantOutput(t, commandAt(t, revoked, "token revoke ci"), 1, named, retire, "modmirror who --client ci$")
 	wantOutput(t, commandAt(t, revoked, "token rotate ci --overlap 0"), 1, named, "^mmt_", "modmirror who --client ci$")
+	wantOutput(t, commandAt(t, revoked, "token edit ci --read a.example"), 1, named, "^token ci .* now reads")
+	wantOutput(t, commandAt(t, revoked, "token edit ci"), 2, "set --read or --publish")
 
 	// Revoking the edge's token would stop its other instance too.
 	partly := api.Confirmation{SilentEdges: []api.Edge{{Name: "paris", State: api.EdgeCurrent, Running: 1, Silent: 1}}}

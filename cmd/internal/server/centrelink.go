@@ -39,10 +39,11 @@ func openEdges(n *Node) (*centre.Server, error) {
 		Link:      n.membership.Link,
 		Requested: n.markRequested,
 		HasOutage: n.hasOutage,
+		DataDir:   n.config.DataDir,
 		Log:       n.log,
 	})
 
-	n.parts.onRun(s.Run)
+	n.parts.onRun(s.Run, s.KeepRoster)
 	return s, s.Metrics().Register(n.metrics)
 }
 

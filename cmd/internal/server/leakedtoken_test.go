@@ -52,14 +52,10 @@ func TestRevocationsAndRemovalsNameASilentEdge(t *testing.T) {
 			_, hash := api.NewSecret("ci")
 			return fmt.Sprintf(`{"name":"ci","hash":%q,"overlap":%d}`, hash, overlap)
 		}
-		cutOff := func(isCut bool) {
-			s.net.setCut(edge.ip, s.a1.ip, isCut)
-			s.net.setCut(s.a1.ip, edge.ip, isCut)
-		}
 		const removal = `{"module":"example.com/m","version":"v1.0.0","reason":"secret","undo":%t}`
 
 		wantSilent(0, admin, api.RotateToken.Spec, rotation(0))
-		cutOff(true)
+		s.setLinkCut(edge, s.a1, true)
 		time.Sleep(2 * time.Minute)
 
 		wantSilent(1, admin, api.RotateToken.Spec, rotation(0))
@@ -75,29 +71,5 @@ func TestRevocationsAndRemovalsNameASilentEdge(t *testing.T) {
 			"Edge edge does not have this change", "modmirror token revoke edge")
 		wantSilent(0, admin, api.RevokeToken.Spec, `{"token":"edge"}`)
 		wantSilent(0, admin, api.Remove.Spec, fmt.Sprintf(removal, false))
-	})
-}
-
-func TestEdgeIsNotSilentRightAfterARestartOfItsPrimary(t *testing.T) {
-	withTransfers(t, func(s *transferSite) {
-		primary := s.single()
-		s.edgeOf(primary)
-		time.Sleep(6 * time.Minute) // until the use of the edge's token is committed
-
-		primary.stop()
-		s.must(s.servers[0].Close())
-		time.Sleep(20 * time.Second) // until the edge pauses between its polls
-		s.start(primary)
-		if !waitOnFakeClock(func() bool { return primary.serving() != nil }) {
-			s.t.Fatal("the primary does not serve")
-		}
-
-		edges := primary.serving().n.edges
-		if known := edges.Known(s.t.Context()); known[0].State != api.EdgeSilent {
-			s.t.Logf("the edge has reconnected already: %v", known)
-		}
-		if silent := edges.Silent(s.t.Context()); len(silent) > 0 {
-			s.t.Errorf("got the silent edges %v, want none", silent)
-		}
 	})
 }

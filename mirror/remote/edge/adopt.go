@@ -37,6 +37,18 @@ func (c *Client) queueRules(st rules.Statement, pending signedRules) {
 	})
 }
 
+// awaitAdoption waits until the queued rules are in force, or so late that [Report.Behind] says so.
+// Otherwise the next poll would confirm rules that the edge does not enforce yet.
+func (c *Client) awaitAdoption(ctx context.Context) {
+	const checkEvery = 10 * time.Millisecond
+	for {
+		since := c.state().rulesPendingSince
+		if since.IsZero() || secondsSince(since) > 0 || !task.Sleep(ctx, checkEvery) {
+			return
+		}
+	}
+}
+
 // adoptRules passes queued rules to [Config.Adopt] until ctx is done. It runs in its own goroutine,
 // so that a slow disk or the download of an advisory feed cannot delay the polls of the centre,
 // which deliver revocations.

@@ -2,11 +2,13 @@ package edge
 
 import (
 	"bytes"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -90,6 +92,88 @@ func TestRevocationWhileTheEdgeIsDown(t *testing.T) {
 			return centre.answer(r)
 		})
 		startSite(t, centre, dir).want("right after the start", artifact.ErrLogin, ciToken)
+	})
+}
+
+// lastPollConfirms reports whether the edge's last poll confirms the centre's current mark.
+func (c *fakeCentre) lastPollConfirms() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	for _, body := range slices.Backward(c.bodies) {
+		var q Poll
+		if i := strings.Index(body, `{"wait":`); i >= 0 && json.NewDecoder(strings.NewReader(body[i:])).Decode(&q) == nil {
+			return q.Confirms() && q.Mark == c.mark
+		}
+	}
+	return false
+}
+
+func TestPollConfirmsNoRevocationThatTheEdgeLacks(t *testing.T) {
+	simulate(t, func(t *testing.T, centre *fakeCentre, s *site, _ string) {
+		s.want("at first", nil, ciToken)
+		centre.answerWith(func(r *http.Request) (*http.Response, error) {
+			if r.URL.Path == ReadersPath {
+				return down(r)
+			}
+			return centre.answer(r)
+		})
+		centre.change(func() { delete(centre.readers, ciToken) })
+		if pass(20 * time.Second); centre.lastPollConfirms() {
+			t.Error("the edge confirms the revocation, although it cannot verify its tokens")
+		}
+
+		centre.answerWith(nil)
+		if pass(6 * time.Second); !centre.lastPollConfirms() {
+			t.Error("the edge does not confirm the revocation")
+		}
+		s.want("after the confirmation", artifact.ErrLogin, ciToken)
+	})
+}
+
+func TestPollConfirmsNoRulesThatTheEdgeLacks(t *testing.T) {
+	simulate(t, func(t *testing.T, centre *fakeCentre, s *site, _ string) {
+		pass(3 * time.Second)
+		s.mu.Lock()
+		s.adoptErr = errors.New("malformed rules")
+		s.mu.Unlock()
+
+		centre.change(func() { centre.rules = "second" })
+		for range 100 {
+			if pass(100 * time.Millisecond); centre.lastPollConfirms() {
+				t.Fatal("the edge confirms rules that it has not adopted")
+			}
+		}
+	})
+}
+
+func TestRevocationAtTheSameMarkAfterARollback(t *testing.T) {
+	simulate(t, func(t *testing.T, centre *fakeCentre, s *site, _ string) {
+		s.want("at first", nil, ciToken)
+		centre.answerWith(down)
+		pass(10 * time.Second)
+
+		centre.mu.Lock()
+		delete(centre.readers, ciToken)
+		centre.mu.Unlock()
+		centre.answerWith(nil)
+		pass(5 * time.Second)
+		s.want("after the rollback", artifact.ErrLogin, ciToken)
+	})
+}
+
+func TestStoppingEdgeReportsTheUseOfTokens(t *testing.T) {
+	simulate(t, func(t *testing.T, centre *fakeCentre, s *site, _ string) {
+		s.want("at first", nil, ciToken)
+		pass(recheckEvery + time.Minute)
+		s.want("from the cache", nil, ciToken)
+
+		centre.mu.Lock()
+		centre.bodies = nil
+		centre.mu.Unlock()
+		if s.stop(); !centre.sawAny(`"used":true`) {
+			t.Error("the centre has not learned of the last use")
+		}
 	})
 }
 

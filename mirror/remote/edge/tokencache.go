@@ -149,6 +149,14 @@ func (m *tokenCache) forget(hash string) {
 	}
 }
 
+// requireRecheck makes the next poll revalidate all cached tokens. While the link was down, the centre
+// may have been rolled back, and have reached the same audit log position by other revocations.
+func (m *tokenCache) requireRecheck() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.checkedAt = time.Time{}
+}
+
 // beginRecheck records the centre's audit log position. If that has changed or recheckEvery has
 // passed, it returns all cached tokens so that the centre can check them again. The centre needs a
 // whole JWT to check it, and the cache has only the hash, so old JWTs are evicted instead.
@@ -170,6 +178,19 @@ func (m *tokenCache) beginRecheck(mark Mark) (list []Credential, recheck bool) {
 		}
 	}
 	return list, true
+}
+
+// recentlyUsed returns the tokens that clients have presented since the last recheck.
+func (m *tokenCache) recentlyUsed() (list []Credential) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	for hash, t := range m.file.Tokens {
+		if t.used && !t.isJWT() {
+			list = append(list, Credential{Prefix: t.Prefix, Hash: hash, Used: true})
+		}
+	}
+	return list
 }
 
 // applyRecheck updates or evicts cached tokens after the centre has verified them again. readers[i]

@@ -3,6 +3,7 @@ package centre
 import (
 	"context"
 	"encoding/json"
+	"slices"
 	"sync"
 	"time"
 
@@ -11,6 +12,7 @@ import (
 	"modmirror/mirror/base/task"
 	"modmirror/mirror/guard/ledger"
 	"modmirror/mirror/remote/edge"
+	"modmirror/replicate/catalog"
 	"modmirror/replicate/peer"
 )
 
@@ -42,14 +44,32 @@ type lastPoll struct {
 	Name string        `json:"name"`
 	Age  time.Duration `json:"age"` // nodes exchange the age, because their clocks may differ
 	at   time.Time
+
+	// Confirmed is the last row of the audit log that the instance is known to enforce. A node of 0.12.0
+	// omits it; see [roster.confirmByArrival].
+	Confirmed *int64 `json:"confirmed,omitempty"`
+	// Overdue is the last row for whose confirmation a command has waited without success.
+	Overdue int64 `json:"overdue,omitzero"`
+
+	Refused    bool          `json:"refused,omitzero"`    // the node responded with an error
+	Failing    bool          `json:"failing,omitzero"`    // this poll was refused, or the one before it failed
+	FailingFor time.Duration `json:"failingFor,omitzero"` // since the first of consecutive failing polls
+
+	enforces int64 // the highest Confirmed of this poll and all earlier ones
 }
 
-// roster holds the latest poll of each edge instance, received by this node or a peer. It is not
-// persisted, because running edges poll again within seconds.
+// lacks reports whether the instance has not confirmed the given row of the audit log, or an overdue one.
+func (p lastPoll) lacks(row int64) bool { return p.enforces < max(row, p.Overdue) }
+
+// lag returns for how many seconds the instance's rules may have been out of date when it polled.
+func (p lastPoll) lag() int64 { return max(p.Behind, int64(p.FailingFor/time.Second)) }
+
+// roster holds the latest poll of each edge instance, received by this node or a peer.
 type roster struct {
 	started    time.Time
+	changed    task.Signal    // an instance has appeared, stopped or started, or was retired
 	gathering  task.Semaphore // used as a cancelable mutex that guards gatheredAt
-	gatheredAt time.Time
+	gatheredAt time.Time      // when the peers last responded
 
 	mu sync.Mutex
 	// byName is keyed by token name and then by instance ID. It is guarded by mu.
@@ -58,13 +78,27 @@ type roster struct {
 
 func (r *roster) init() {
 	r.started = time.Now()
+	r.changed = task.NewSignal()
 	r.gathering = make(task.Semaphore, 1)
 	r.byName = map[string]map[string]lastPoll{}
 }
 
-// update stores the report of an edge instance that uses the named token, unless the roster has a
-// newer report from that instance.
-func (r *roster) update(name string, report edge.Report, at time.Time) {
+// receive stores a poll that has arrived at this node.
+func (r *roster) receive(p lastPoll) {
+	r.mu.Lock()
+	last := r.byName[p.Name][p.Instance]
+	r.mu.Unlock()
+
+	if gap := p.at.Sub(last.at); p.Failing && last.Failing && gap < silentAfter {
+		p.FailingFor = last.FailingFor + gap
+	}
+	r.merge(p)
+}
+
+// merge stores a poll, unless the roster has a newer one from that instance. A confirmation counts in
+// either case.
+func (r *roster) merge(p lastPoll) {
+	report := &p.Report
 	report.Version = printable.Text(printable.Truncate(report.Version, maxVersionLength))
 	for _, n := range []*int64{&report.Hits, &report.Misses} {
 		*n = min(max(*n, 0), maxRequestCount)
@@ -75,18 +109,32 @@ func (r *roster) update(name string, report edge.Report, at time.Time) {
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	instances := r.byName[name]
+	instances := r.byName[p.Name]
 	if instances == nil {
 		instances = map[string]lastPoll{}
-		r.byName[name] = instances
+		r.byName[p.Name] = instances
 	}
-	if last, known := instances[report.Instance]; known && at.Before(last.at) {
-		return
+
+	last, known := instances[p.Instance]
+	newest := p
+	if known && p.at.Before(last.at) {
+		newest = last
 	}
-	instances[report.Instance] = lastPoll{Report: report, Name: name, at: at}
+	newest.enforces, newest.Overdue = last.enforces, max(last.Overdue, p.Overdue)
+	if p.Confirmed != nil {
+		newest.enforces = max(newest.enforces, *p.Confirmed)
+	}
+	if p.Confirmed == nil && p.at.Sub(last.at) > gatherTimeout { // a later poll at a node of 0.12.0
+		newest.enforces = max(newest.enforces, last.Overdue)
+	}
+	instances[p.Instance] = newest
+
+	if !known || newest.Stopped != last.Stopped {
+		r.changed.Notify()
+	}
 
 	if len(instances) > maxInstances {
-		oldest := instances[report.Instance]
+		oldest := newest
 		for _, s := range instances {
 			if s.at.Before(oldest.at) {
 				oldest = s
@@ -94,6 +142,57 @@ func (r *roster) update(name string, report edge.Report, at time.Time) {
 		}
 		delete(instances, oldest.Instance)
 	}
+}
+
+// confirmByArrival accepts a poll at a node of 0.12.0 as the confirmation of a row, if it has arrived
+// since that row was committed. Such a node passes on no mark, but the poll shows that the link works.
+func (r *roster) confirmByArrival(row int64, committed time.Time) {
+	r.change(func(p *lastPoll) {
+		if p.Confirmed == nil && p.at.After(committed) {
+			p.enforces = max(p.enforces, row)
+		}
+	})
+}
+
+// noteOverdue makes the running instances silent until they have confirmed a row.
+func (r *roster) noteOverdue(row int64) {
+	r.change(func(p *lastPoll) {
+		if !p.Stopped && p.lacks(row) {
+			p.Overdue = max(p.Overdue, row)
+		}
+	})
+}
+
+// change calls f for each instance.
+func (r *roster) change(f func(*lastPoll)) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	for _, instances := range r.byName {
+		for id, p := range instances {
+			f(&p)
+			instances[id] = p
+		}
+	}
+}
+
+// retain forgets the edges of all other tokens, so that a new token with such a name begins as unused.
+func (r *roster) retain(tokens []catalog.Token) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	for name := range r.byName {
+		if !slices.ContainsFunc(tokens, func(t catalog.Token) bool { return t.Name == name }) {
+			delete(r.byName, name)
+			r.changed.Notify()
+		}
+	}
+}
+
+func (r *roster) isEmpty() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return len(r.byName) == 0
 }
 
 // instancesOf returns the latest poll of each instance that uses the named token. It drops entries
@@ -113,9 +212,13 @@ func (r *roster) instancesOf(name string) (all []lastPoll) {
 		s.Age = time.Since(s.at)
 		if s.Age > forgetAfter && s.at.Before(newest) {
 			delete(r.byName[name], id)
-		} else {
-			all = append(all, s)
+			continue
 		}
+
+		if s.Confirmed != nil {
+			s.Confirmed = new(s.enforces)
+		}
+		all = append(all, s)
 	}
 	return all
 }
@@ -126,7 +229,11 @@ var PeerSightings = api.Get[api.None, []lastPoll]("/v1/edges", api.ClusterToken)
 // Sightings returns the latest known poll of each edge instance. Other nodes request it to complete
 // their view of the edges.
 func (s *Server) Sightings(r api.Request, _ api.None) ([]lastPoll, error) {
-	tokens, err := s.edgeTokens(r.Context())
+	return s.lastPolls(r.Context())
+}
+
+func (s *Server) lastPolls(ctx context.Context) ([]lastPoll, error) {
+	tokens, err := s.edgeTokens(ctx)
 	all := []lastPoll{}
 	for _, t := range tokens {
 		all = append(all, s.roster.instancesOf(t.Name)...)
@@ -135,15 +242,16 @@ func (s *Server) Sightings(r api.Request, _ api.None) ([]lastPoll, error) {
 }
 
 // gather asks the other nodes which edges have polled them, and merges the results into the roster.
-// It does so at most once per gatherEvery.
-func (s *Server) gather(ctx context.Context) {
+// It does nothing if they have responded at most maxAge before the call.
+func (s *Server) gather(ctx context.Context, maxAge time.Duration) {
 	r := &s.roster
+	oldest := time.Now().Add(-maxAge)
 	if !r.gathering.Acquire(ctx) {
 		return
 	}
 	defer r.gathering.Release()
 
-	if time.Since(r.gatheredAt) < gatherEvery {
+	if r.gatheredAt.After(oldest) {
 		return
 	}
 
@@ -158,7 +266,8 @@ func (s *Server) gather(ctx context.Context) {
 		_ = json.Unmarshal(answer, &all)
 		for _, seen := range all {
 			if ledger.IsInstance(seen.Instance) {
-				r.update(seen.Name, seen.Report, asked.Add(-seen.Age))
+				seen.at = asked.Add(-seen.Age)
+				r.merge(seen)
 			}
 		}
 	}

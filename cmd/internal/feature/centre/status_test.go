@@ -12,6 +12,71 @@ import (
 	"modmirror/replicate/catalog"
 )
 
+// pollOf returns a poll as a node of 0.12.0 reports it.
+func pollOf(name, instance string, at time.Time) lastPoll {
+	return lastPoll{Name: name, Report: edge.Report{Instance: instance}, at: at}
+}
+
+func (r *roster) wantState(t *testing.T, row int64, want string) {
+	t.Helper()
+	if got := summarize(catalog.Token{}, r.instancesOf("paris"), time.Hour, row); got.State != want {
+		t.Errorf("for row %d, the edge is %v, want %s", row, got, want)
+	}
+}
+
+func TestEdgeWhosePollsFailIsNotCurrent(t *testing.T) {
+	t.Parallel()
+	var r roster
+	r.init()
+	p := pollOf("paris", "A", time.Now().Add(-time.Minute))
+	receive := func(after time.Duration, failing, refused bool) {
+		p.at, p.Failing, p.Refused = p.at.Add(after), failing, refused
+		r.receive(p)
+	}
+
+	receive(10*time.Second, true, false) // as the first poll after a start
+	r.wantState(t, 0, api.EdgeCurrent)
+	receive(15*time.Second, true, false) // as when it cannot verify the responses
+	r.wantState(t, 0, api.EdgeBehind)
+	receive(time.Second, false, false)
+	r.wantState(t, 0, api.EdgeCurrent)
+	receive(time.Second, true, true)
+	r.wantState(t, 0, api.EdgeBehind)
+}
+
+func TestConfirmationOutlastsALaterPollAtAnotherNode(t *testing.T) {
+	t.Parallel()
+	var r roster
+	r.init()
+	earlier, later := pollOf("paris", "A", time.Now().Add(-time.Second)), pollOf("paris", "A", time.Now())
+	earlier.Confirmed, later.Confirmed = new(int64(18)), new(int64)
+
+	r.merge(later)
+	r.wantState(t, 18, api.EdgeSilent)
+	r.merge(earlier)
+	r.wantState(t, 18, api.EdgeCurrent)
+	r.wantState(t, 19, api.EdgeSilent)
+}
+
+func TestPollAtANodeOfTheLastReleaseConfirmsByItsArrival(t *testing.T) {
+	t.Parallel()
+	var r roster
+	r.init()
+	committed := time.Now().Add(-30 * time.Second)
+
+	r.merge(pollOf("paris", "A", committed.Add(-time.Second)))
+	r.confirmByArrival(18, committed)
+	r.wantState(t, 18, api.EdgeSilent)
+	r.merge(pollOf("paris", "A", committed.Add(time.Second)))
+	r.confirmByArrival(18, committed)
+	r.wantState(t, 18, api.EdgeCurrent)
+
+	r.noteOverdue(19)
+	r.wantState(t, 0, api.EdgeSilent)
+	r.merge(pollOf("paris", "A", time.Now()))
+	r.wantState(t, 0, api.EdgeCurrent)
+}
+
 func TestStateOfAnEdge(t *testing.T) {
 	t.Parallel()
 	type poll struct {
@@ -33,15 +98,15 @@ func TestStateOfAnEdge(t *testing.T) {
 			r.init()
 			for i, p := range polls {
 				p.Instance, p.Protocol = fmt.Sprint(i), rules.Protocol
-				r.update("paris", p.Report, time.Now().Add(-p.ago))
-				r.update("paris", edge.Report{Instance: p.Instance}, time.Now().Add(-p.ago-time.Second)) // from another node
+				r.merge(lastPoll{Name: "paris", Report: p.Report, at: time.Now().Add(-p.ago)})
+				r.merge(pollOf("paris", p.Instance, time.Now().Add(-p.ago-time.Second))) // from another node
 			}
-			if got := summarize(catalog.Token{Name: "paris"}, r.instancesOf("paris"), time.Hour).String(); got != want {
+			if got := summarize(catalog.Token{Name: "paris"}, r.instancesOf("paris"), time.Hour, 0).String(); got != want {
 				t.Errorf("got %q, want %q", got, want)
 			}
 		})
 	}
-	if e := summarize(catalog.Token{Used: time.Now()}, nil, time.Hour); e.State != api.EdgeSilent || e.Lag != 3600 {
+	if e := summarize(catalog.Token{Used: time.Now()}, nil, time.Hour, 0); e.State != api.EdgeSilent || e.Lag != 3600 {
 		t.Errorf("an edge that has not polled since the start of this node: %+v", e)
 	}
 }
@@ -51,10 +116,10 @@ func TestEdgeThatHasStoppedHidesNoSilentOneWithItsToken(t *testing.T) {
 	var silent, stopped lastPoll
 	silent.Age, stopped.Age, stopped.Stopped = 10*time.Minute, time.Minute, true
 
-	if e := summarize(catalog.Token{}, []lastPoll{silent, stopped}, time.Hour); !hasSilentInstance(e) {
+	if e := summarize(catalog.Token{}, []lastPoll{silent, stopped}, time.Hour, 0); !hasSilentInstance(e) {
 		t.Errorf("a revocation does not name %+v", e)
 	}
-	if e := summarize(catalog.Token{}, []lastPoll{stopped}, time.Hour); hasSilentInstance(e) {
+	if e := summarize(catalog.Token{}, []lastPoll{stopped}, time.Hour, 0); hasSilentInstance(e) {
 		t.Errorf("a revocation names %+v", e)
 	}
 }
@@ -64,7 +129,7 @@ func TestEdgeWithAnOlderProtocolIsOutdated(t *testing.T) {
 	for protocol, want := range map[int]int{0: 1, rules.Protocol - 1: 1, rules.Protocol: 0, rules.Protocol + 1: 0} {
 		var poll lastPoll
 		poll.Protocol = protocol
-		if got := summarize(catalog.Token{}, []lastPoll{poll}, time.Hour).Outdated; got != want {
+		if got := summarize(catalog.Token{}, []lastPoll{poll}, time.Hour, 0).Outdated; got != want {
 			t.Errorf("protocol %d: %d instances are outdated, want %d", protocol, got, want)
 		}
 	}
@@ -83,9 +148,9 @@ func TestInstancesAreBounded(t *testing.T) {
 	t.Parallel()
 	var r roster
 	r.init()
-	r.update("paris", edge.Report{}, time.Now().Add(-time.Minute))
+	r.merge(pollOf("paris", "", time.Now().Add(-time.Minute)))
 	for i := range maxInstances + 10 {
-		r.update("stolen", edge.Report{Instance: fmt.Sprint(i)}, time.Now())
+		r.merge(pollOf("stolen", fmt.Sprint(i), time.Now()))
 	}
 	if stolen, paris := len(r.instancesOf("stolen")), len(r.instancesOf("paris")); stolen != maxInstances || paris != 1 {
 		t.Errorf("there are %d and %d instances", stolen, paris)

@@ -121,17 +121,57 @@ func (s Tokens) AddToken(r api.Request, q api.TokenRequest) (api.Token, error) {
 	if err != nil {
 		return api.Token{}, err
 	}
+	response.Warnings = s.patternWarnings(t)
+	return response, s.Raft.Replica.Tokens.AddToken(r.Context(), t)
+}
+
+// patternWarnings returns a message for each pattern of t that has no effect, as after a typing error.
+func (s Tokens) patternWarnings(t catalog.Token) (all []string) {
 	for _, text := range t.Read {
 		if p, err := names.Compile(text); err == nil && text != private.All && !s.Private.Serves(p) {
-			response.Warnings = append(response.Warnings, text+" matches no private modules that this mirror serves")
+			all = append(all, text+" matches no private modules that this mirror serves")
 		}
 	}
 	for _, text := range t.Publish {
 		if !s.Private.TakesUploads(names.StoredPattern(text)) {
-			response.Warnings = append(response.Warnings, text+" matches no private entry with `uploads: true`")
+			all = append(all, text+" matches no private entry with `uploads: true`")
 		}
 	}
-	return response, s.Raft.Replica.Tokens.AddToken(r.Context(), t)
+	return all
+}
+
+// EditToken changes the permissions of a CI token, and returns the updated token.
+func (s Tokens) EditToken(r api.Request, q api.TokenEdit) (api.Token, error) {
+	replica := s.Raft.Replica
+	q.By = r.Actor(q.By)
+	c, err := q.Command(replica.Now())
+	if err != nil {
+		return api.Token{}, artifact.BadRequest("%v", err)
+	}
+
+	t, err := s.findToken(r, q.Name)
+	if err != nil {
+		return api.Token{}, err
+	}
+	if t.Kind != catalog.CI {
+		return api.Token{}, artifact.BadRequest("this is a %s token of %s, and has its owner's permissions; "+
+			"give the name of a CI token", t.Kind, t.Owner)
+	}
+	c.Name = t.Name
+	if err := c.Edited(t).Check(); err != nil {
+		return api.Token{}, err
+	}
+
+	if err := replica.Tokens.Edit(r.Context(), c); err != nil {
+		return api.Token{}, err
+	}
+	if t, err = s.findToken(r, c.Name); err != nil {
+		return api.Token{}, err
+	}
+
+	response := s.tokenOf(r, t)
+	response.Warnings = s.patternWarnings(t)
+	return response, nil
 }
 
 // newTokenResponse builds the response for a created or rotated token. If the token is for an edge,
