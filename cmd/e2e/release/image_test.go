@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"modmirror/cmd/e2e/harness"
+	"modmirror/mirror/upstream/git/gittest"
 )
 
 func TestDefaultImage(t *testing.T) {
@@ -23,6 +24,10 @@ func TestDefaultImage(t *testing.T) {
 	var once sync.Once
 	killed := make(chan error, 1)
 	s.git.Mux.HandleFunc("/team/lost/info/refs", func(w http.ResponseWriter, r *http.Request) {
+		if gittest.IsOwnRequest(r) { // git runs after this response
+			http.NotFound(w, r)
+			return
+		}
 		once.Do(func() {
 			_, err := s.try(`docker exec $ID sh -c 'for p in $(grep -ls ^git /proc/*/comm | cut -d/ -f3); do
 				kill -9 -$p && echo killed; done; true'`, "killed")

@@ -45,7 +45,13 @@ func (r *remote) diagnoseHTTP(ctx context.Context, used credential.Login, unavai
 		return "", err
 	}
 
-	resp, login, err := r.source.login.probe(ctx, r.source.pages.client.Transport, currentURL, login)
+	via := r.source.pages.client.Transport
+	if failed, ok := errors.AsType[*runError](unavailableErr); ok && failed.known != nil {
+		failed.known.next = via
+		via = failed.known
+	}
+
+	resp, login, err := r.source.login.probe(ctx, via, currentURL, login)
 	if proxyErr := egress.Of(err); proxyErr != nil {
 		unavailableErr = fmt.Errorf("%s: %w: %w", r.name, proxyErr, artifact.ErrUnavailable)
 	}

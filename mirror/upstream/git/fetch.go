@@ -55,7 +55,7 @@ func (r *repo) ensureCommit(ctx context.Context, refs *refs, ref, commit string)
 	switch {
 	case listErr != nil:
 		return listErr // explains the failure: the host is down or denies access
-	case err == nil || current.commits[ref] != commit:
+	case err == nil || current.commits[ref] != commit || current.movedTo != refs.movedTo:
 		return fmt.Errorf("%s: %s: %w", r.name, ref, errMoved)
 	case lacksShallow(err) && r.isShallow():
 		// The clone is shallow, but the server no longer supports shallow clones. Report the clone
@@ -288,6 +288,7 @@ func (r *repo) fetch(ctx context.Context, l lane, options []string, refspecs ...
 		}
 		if isRemote && (gitFailed(err) || errors.Is(err, errStalled)) {
 			err = retry.Mark(err)
+			r.remote.leaveToGit()
 			if time.Since(start) >= timeout {
 				r.stalls++
 			}

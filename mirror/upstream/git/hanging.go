@@ -18,7 +18,8 @@ const maxListingSilence = 58 * time.Second
 
 var errListingHangs = fmt.Errorf("the git service does not respond: %w", artifact.ErrUnavailable)
 
-// runListing runs git ls-remote, and ends it if the host sends nothing for too long.
+// runListing lists the refs once, and gives up if the host sends nothing for too long. That time
+// covers the mirror's own requests and git together.
 func (r *remote) runListing(ctx context.Context, out *refsWriter, c call) error {
 	var watcher sync.WaitGroup
 	defer watcher.Wait()
@@ -29,19 +30,15 @@ func (r *remote) runListing(ctx context.Context, out *refsWriter, c call) error 
 	c.trace = &packetTrace{limit: packets}
 	watcher.Go(func() { cancel(r.watchListing(ctx, packets)) })
 
-	c.dir = r.source.clones.home() // a damaged clone must not make the listing fail
-	err := r.runGit(ctx, out, c, "ls-remote", "-q", "--end-of-options", c.url)
-	if errors.Is(err, errListingHangs) {
-		return fmt.Errorf("%s: %w", r.name, context.Cause(ctx))
+	err := r.listOverHTTPOrWithGit(ctx, out, c)
+	switch cause := context.Cause(ctx); {
+	case err == nil, cause == nil:
+		return err
+	case errors.Is(cause, errListingHangs):
+		return fmt.Errorf("%s: %w", r.name, cause)
+	default:
+		return fmt.Errorf("%s: git ls-remote: %w: %w", r.name, cause, artifact.ErrUnavailable)
 	}
-
-	// Git takes any HTTP response without a line break, such as a minified maintenance page, for an
-	// empty repository. A git service sends packets even if it has no refs.
-	isHTTP := r.scheme == "http" || r.scheme == "https"
-	if err == nil && isHTTP && len(out.commits) == 0 && !c.trace.sawAny {
-		return &runError{command: "ls-remote", err: errors.New("the host's response is no list of refs")}
-	}
-	return err
 }
 
 // watchListing returns an error if a listing hangs, or nil when ctx ends. It reports the silence

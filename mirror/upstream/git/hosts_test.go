@@ -28,7 +28,8 @@ func entry(t *testing.T, h *gittest.Host, match, template string, ssh SSH, chang
 		t.Fatal(err)
 	}
 	onHost := func(c *Config) { c.Env, c.Transport = h.Env(), h.Transport() }
-	return newRig(t).source(append([]func(*Config){onHost}, change...)...).clones.Source("entry", rule, nil, ssh)
+	return newRig(t).source(append([]func(*Config){onHost}, change...)...).clones.Source("entry", rule, nil, ssh).
+		via(h.Transport())
 }
 
 // signed returns a commit with a tag and a go.mod in dir, whose comment names the repository.

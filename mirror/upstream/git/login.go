@@ -148,8 +148,8 @@ func (a *auth) probe(ctx context.Context, via http.RoundTripper, url string,
 	if err != nil {
 		return nil, login, err
 	}
-	req.Header.Set("User-Agent", "git/modmirror") // some servers send web pages to non-git clients
-	req.Header.Set("Git-Protocol", "version=2")   // saves the server from listing all refs
+	req.Header.Set("User-Agent", gitUserAgent)
+	req.Header.Set("Git-Protocol", "version=2") // saves the server from listing all refs
 
 	client := &http.Client{Transport: egress.Checked(via), Timeout: 30 * time.Second, CheckRedirect: noRedirects}
 	const anonymousOK = false

@@ -54,7 +54,7 @@ func newGuarded(t *testing.T, token string, answer func(http.ResponseWriter, *ht
 	clones := newRig(t).source(func(c *Config) { c.Env, c.Transport, c.RefsTTL = h.Env(), h.Transport(), time.Hour }).clones
 	g.Source = clones.Source("guarded", rule, func(context.Context) (credential.Login, error) {
 		return credential.Bearer(g.token.Load().(string)), nil
-	}, SSH{})
+	}, SSH{}).via(h.Transport())
 	return g
 }
 

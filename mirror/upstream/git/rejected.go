@@ -61,7 +61,8 @@ func (r *remote) withBackoff(ctx context.Context, c call, f func(c call) error) 
 // isRejection reports whether git failed with a 401 that a retry would get too.
 func (r *remote) isRejection(ctx context.Context, c call, gitErr error) bool {
 	// After a 401, git tries to prompt for a login. A redirect may be outdated.
-	if !gitSays(gitErr, "could not read Username") || c.url != r.url {
+	isUnauthorized := errors.Is(gitErr, errUnauthorized) || gitSays(gitErr, "could not read Username")
+	if !isUnauthorized || c.url != r.url {
 		return false
 	}
 	a, via := &r.source.login, r.source.pages.client.Transport
@@ -72,7 +73,8 @@ func (r *remote) isRejection(ctx context.Context, c call, gitErr error) bool {
 	// The first 401 may be a fluke, so the probe repeats git's request. For later ones it tries
 	// only the other authentication scheme, which halves the failed logins.
 	if a.doubted.Swap(true) {
-		via = knownRejection{header: c.login.ForGit(), next: via}
+		rejection := &http.Response{StatusCode: http.StatusUnauthorized, Body: http.NoBody}
+		via = knownResponse{header: c.login.ForGit(), resp: rejection, next: via}
 	}
 	resp, _, err := a.probe(ctx, via, c.url, c.login)
 	if err != nil || resp.StatusCode != http.StatusUnauthorized {
@@ -83,15 +85,17 @@ func (r *remote) isRejection(ctx context.Context, c call, gitErr error) bool {
 	return true
 }
 
-// knownRejection answers requests with a certain Authorization header itself, with 401.
-type knownRejection struct {
+// knownResponse answers the request with a certain Authorization header itself, with resp or err.
+type knownResponse struct {
 	header string
+	resp   *http.Response
+	err    error
 	next   http.RoundTripper
 }
 
-func (k knownRejection) RoundTrip(req *http.Request) (*http.Response, error) {
+func (k knownResponse) RoundTrip(req *http.Request) (*http.Response, error) {
 	if req.Header.Get("Authorization") == k.header {
-		return &http.Response{StatusCode: http.StatusUnauthorized, Body: http.NoBody}, nil
+		return k.resp, k.err
 	}
 	return k.next.RoundTrip(req)
 }

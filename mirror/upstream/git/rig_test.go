@@ -6,6 +6,8 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"net/http"
+	"net/url"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -187,7 +189,14 @@ func hosted(t *testing.T, h *gittest.Host, base string, ssh SSH, change ...func(
 	if err != nil {
 		t.Fatal(err)
 	}
-	return newRig(t).source(append(change, func(c *Config) { c.Env = h.Env() })...).clones.Source("hosted", rule, nil, ssh)
+	return newRig(t).source(append(change, func(c *Config) { c.Env = h.Env() })...).clones.Source("hosted", rule, nil, ssh).
+		via(h.Transport())
+}
+
+// via sets the transport with which s lists refs itself.
+func (s *Source) via(transport http.RoundTripper) *Source {
+	s.Transport = func(context.Context, *url.URL) http.RoundTripper { return transport }
+	return s
 }
 
 // releases returns n commits with the tags v1.0.0, v1.1.0 and so on.

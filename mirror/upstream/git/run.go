@@ -30,6 +30,8 @@ type runError struct {
 	raw      string // like text, with private names but no login banner; must not be shown
 	err      error
 	writeErr error // the error from writing git's output, if that caused the failure
+
+	known *knownResponse // what the mirror's own request got just before git ran, or nil
 }
 
 func (e *runError) Error() string {

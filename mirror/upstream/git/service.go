@@ -8,6 +8,8 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/time/rate"
+
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/artifact/names"
 	"modmirror/mirror/base/credential"
@@ -23,6 +25,8 @@ type service struct {
 	isLocal    bool          // a directory needs no protection from probes
 	maxSilence time.Duration // how long a listing waits for the next packet
 
+	reconnects rate.Sometimes // closes the kept connections; see reconnectEvery
+
 	mu sync.Mutex // guards the fields below
 	// worked has the repositories that were listed last, and failed those that have failed since.
 	// The most recent one comes first.
@@ -33,6 +37,9 @@ type service struct {
 	hostFails      bool // the last probe of the host itself has failed
 
 	firstFailure, lastFailure time.Time // of the listings in failed
+
+	listsOverHTTP bool      // the mirror has listed a repository without git
+	useGitUntil   time.Time // unless it has, git lists all repositories until then
 }
 
 const (
@@ -55,6 +62,7 @@ var ErrServiceDown = retry.MarkStatus(errors.New("the host responds, but its git
 
 func newService(window time.Duration, probeHost func(context.Context) error) *service {
 	v := &service{probeHost: probeHost, maxSilence: maxListingSilence}
+	v.reconnects.Interval = reconnectEvery
 	v.health = retry.NewHost(window, v.probe)
 	return v
 }

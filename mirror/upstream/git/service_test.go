@@ -2,6 +2,7 @@ package git
 
 import (
 	"errors"
+	"io"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -21,8 +22,12 @@ const (
 	serviceOrigin = "https://git.example.test"
 )
 
-func respond503(w http.ResponseWriter, _ *http.Request)   { w.WriteHeader(http.StatusServiceUnavailable) }
-func neverRespond(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }
+func respond503(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusServiceUnavailable) }
+
+func neverRespond(_ http.ResponseWriter, r *http.Request) {
+	_, _ = io.Copy(io.Discard, r.Body) // only then does the server notice that the client has left
+	<-r.Context().Done()
+}
 
 // newServiceRig returns a source that has listed the given repositories, through their pages.
 // The host then uses fault for the git requests whose path begins with a given prefix.
@@ -51,7 +56,7 @@ func newServiceRig(t *testing.T, prefix string, fault http.HandlerFunc,
 	clones := newRig(t).source(func(c *Config) {
 		c.Env, c.Transport, c.RetryFor = h.Env(), h.Transport(), retry.DefaultWindow
 	}).clones
-	s := clones.Source("pages", rule, nil, SSH{})
+	s := clones.Source("pages", rule, nil, SSH{}).via(h.Transport())
 	t.Cleanup(s.Close)
 
 	for _, name := range []string{"a", "b", "c"} {

@@ -49,10 +49,14 @@ func (t *packetTrace) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
+func (t *packetTrace) notePacket() {
+	t.sawAny = true
+	t.limit.heard.Store(true)
+}
+
 func (t *packetTrace) endLine() {
 	if packet, ok := bytes.CutPrefix(t.line, []byte(tracePrefix)); ok {
-		t.sawAny = true
-		t.limit.heard.Store(true)
+		t.notePacket()
 		if bytes.HasSuffix(packet, []byte(t.liftAt)) {
 			t.limit.lifted.Store(true)
 		}

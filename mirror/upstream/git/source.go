@@ -3,6 +3,8 @@ package git
 import (
 	"context"
 	"errors"
+	"net/http"
+	"net/url"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -18,8 +20,11 @@ import (
 // public modules. Its errors match [fs.ErrNotExist], [artifact.ErrPolicy] (as a [*Refused]),
 // [artifact.ErrWithheld] or [artifact.ErrUnavailable].
 type Source struct {
-	// LFS must be set before the first request for a private module.
+	// LFS and Transport must be set before the first request for a private module.
 	LFS LFS
+	// Transport returns the transport for a repository's refs, its LFS server, and the links that this
+	// server names. It must refuse addresses that are more internal than the repository's host.
+	Transport func(ctx context.Context, repository *url.URL) http.RoundTripper
 
 	clones *Clones
 	entry  string
