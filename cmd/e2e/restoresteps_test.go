@@ -13,7 +13,7 @@ import (
 	"modmirror/mirror/upstream/git/gittest"
 )
 
-var printedCommand = regexp.MustCompile(`(?m)^ {6}modmirror ((?:token add|backup \S+ --allow-stale|import) .*)$`)
+var printedCommand = regexp.MustCompile(`(?m)^ {6}modmirror ((?:token add|import) .*)$`)
 
 func TestPrintedStepsBringBackTokensAndVersionsWithoutTag(t *testing.T) {
 	t.Parallel()

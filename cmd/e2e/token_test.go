@@ -18,7 +18,6 @@ import (
 	"modmirror/cmd/e2e/harness"
 	"modmirror/cmd/internal/api"
 	"modmirror/mirror/mirrortest"
-	"modmirror/replicate/catalog"
 )
 
 // statusWithToken asks a node with a token, and returns the status.
@@ -174,7 +173,7 @@ func TestTokenCommands(t *testing.T) {
 	}
 }
 
-// After a restore that goes back, the command names the tokens that are valid again.
+// A restore that goes back keeps a revocation. Without later data, it names the tokens that are valid again.
 func TestRestoreNamesTokens(t *testing.T) {
 	t.Parallel()
 	s := harness.NewSite(t)
@@ -189,10 +188,8 @@ func TestRestoreNamesTokens(t *testing.T) {
 	s.MustRun("token", "revoke", "revoked", "--data-dir", s.Data)
 	s.MustStop(p)
 	out := s.MustRun(restoreArgs(s, dest, s.Data, "--replace", "--generation", generation)...)
-	for _, want := range []string{"! valid again, and was revoked after the backup: token revoked (" + catalog.TokenID("revoked") + ")", "\nvalid again: token kept ("} {
-		if !strings.Contains(out, want) {
-			t.Errorf("restore does not say %q:\n%s", want, out)
-		}
+	if !strings.Contains(out, "kept from the old data: token revoked: revoked\n") || strings.Contains(out, "valid again") {
+		t.Errorf("a restore that goes back says\n%s", out)
 	}
 	out = s.MustRun(restoreArgs(s, dest, filepath.Join(s.Dir, "new"))...)
 	if strings.Count(out, "\nvalid again: token ") != 2 {

@@ -19,6 +19,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk"
 	"modmirror/mirror/store/bucket"
+	"modmirror/replicate/backup/continuous"
 	"modmirror/replicate/catalog"
 )
 
@@ -42,9 +43,11 @@ type encryptedIndex struct {
 	Recipients string `json:"recipients"` // SHA-256 of the list of keys
 	// Point is the most recent catalog state for which any data has been backed up, even if that
 	// backup did not finish.
-	Point       catalog.Point         `json:"point"`
-	Packs       []pack                `json:"packs"`
-	Generations []encryptedGeneration `json:"generations"`
+	Point catalog.Point `json:"point"`
+	// Audit identifies the last audit entry of the newest generation, which the next backup cannot decrypt.
+	Audit       *continuous.AuditFingerprint `json:"audit,omitempty"`
+	Packs       []pack                       `json:"packs"`
+	Generations []encryptedGeneration        `json:"generations"`
 }
 
 // A pack is an encrypted archive of blobs and tiles. It covers the module versions whose latest
@@ -226,7 +229,7 @@ func (m *maker) writeEncrypted(ctx context.Context, d files, work string, keep i
 
 	return m.withCatalog(ctx, work, func(c *checkedCatalog) (err error) {
 		if s.index.Point != (catalog.Point{}) {
-			if err := checkOrder(s.index.Point, c.manifest.Point); err != nil {
+			if err := checkContinues(ctx, s, s.index.Point, s.index.Audit, c); err != nil {
 				return err
 			}
 		}
@@ -286,7 +289,11 @@ func (m *maker) addGeneration(ctx context.Context, s *encryptedDir, work string,
 		return nil
 	}
 
-	s.index.Generations, s.index.Point = all, c.manifest.Point
+	audit, err := continuous.LastAudit(ctx, c.Reader)
+	if err != nil {
+		return err
+	}
+	s.index.Generations, s.index.Point, s.index.Audit = all, c.manifest.Point, audit
 	return s.saveAndSweep(ctx)
 }
 

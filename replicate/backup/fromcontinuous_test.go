@@ -131,7 +131,7 @@ func TestRestoreMoments(t *testing.T) {
 
 		o = v.options()
 		o.At = earlier
-		v.says(o, "are left out", "revoked after the backup: token leaked", "-token kept", "policy 1",
+		v.says(o, "are left out", "token revoked: leaked", "-token kept", "policy 1",
 			"repeat modmirror remove example.com/m1@v1.0.0", "trash: 1 blob", "-not in the bucket",
 			"erased after this restore point, so it must come from its upstream again: zip of example.com/m1@v1.0.0")
 		if _, err := Drill(t.Context(), o, t.TempDir(), noMirror); !errors.Is(err, errNoMirror) {

@@ -95,23 +95,6 @@ func generationFile(generation, file string) string {
 	return generationsDir + "/" + generation + "/" + file
 }
 
-// checkOrder returns an error if a new backup cannot follow the previous one, because it comes from
-// another cluster, is older, or has diverged.
-func checkOrder(last, next catalog.Point) error {
-	switch {
-	case next.Cluster != last.Cluster:
-		return fmt.Errorf("the directory has backups of cluster %s, but this is cluster %s: name another directory",
-			last.Cluster, next.Cluster)
-	case next.Index < last.Index || next.Seq < last.Seq:
-		return fmt.Errorf("the newest backup there ends at entry %d, and this node has only %d: it is behind, "+
-			"so back up another node", last.Index, next.Index)
-	case next.Seq == last.Seq && next.Root != last.Root:
-		return fmt.Errorf("the newest backup there has the root %v of %d leaves, and this node %v: "+
-			"the catalogs differ; run modmirror fsck", last.Root, last.Seq, next.Root)
-	}
-	return nil
-}
-
 // chooseGeneration returns the generation with this name, or the newest one if name is "".
 func chooseGeneration(ctx context.Context, d files, name string) (generation, error) {
 	if name != "" {

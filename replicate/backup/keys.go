@@ -115,12 +115,13 @@ func parseIdentities(b []byte) ([]age.Identity, error) {
 const ageMagic = "age-encryption.org/"
 
 // decryptIfNeeded returns the content of r, decrypted if necessary.
-func (ids Identities) decryptIfNeeded(r io.Reader) (io.Reader, error) {
+func (ids Identities) decryptIfNeeded(r io.Reader) (plain io.Reader, wasEncrypted bool, err error) {
 	b := bufio.NewReaderSize(r, bufferSize)
 	if begin, _ := b.Peek(len(ageMagic)); string(begin) != ageMagic { // if Peek fails, the next read returns the error
-		return b, nil
+		return b, false, nil
 	}
-	return ids.decrypt(b)
+	plain, err = ids.decrypt(b)
+	return plain, true, err
 }
 
 func (ids Identities) decrypt(r io.Reader) (io.Reader, error) {

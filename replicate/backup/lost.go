@@ -8,8 +8,6 @@ import (
 	"io"
 	"io/fs"
 	"maps"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -19,9 +17,8 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/artifact/modfacts"
 	"modmirror/mirror/base/printable"
-	"modmirror/mirror/store/bucket"
+	"modmirror/mirror/store"
 	"modmirror/replicate"
-	"modmirror/replicate/backup/continuous"
 	"modmirror/replicate/catalog"
 	"modmirror/replicate/history"
 )
@@ -44,62 +41,76 @@ type LostVersion struct {
 	// not pinned.
 	Changed bool `json:"changed,omitempty"`
 
-	isInOldData bool // the replaced mirror has its files
+	// Copy names the data directory or the backup that has its files. It is empty if none is known.
+	Copy string `json:"copy,omitempty"`
+
+	importFrom string // the argument with which modmirror import reads Copy, or "" if none does
+	isOnlyPin  bool   // later data has only its hashes, from an earlier restore
 }
 
 func (v LostVersion) name() string { return v.Module + "@" + v.Version }
 
 func (v LostVersion) hasNoSource() bool { return v.Uploaded || v.TagDeleted }
 
+// hasNoCopy reports whether the operator must find the files of a version that is still wanted.
+func (v LostVersion) hasNoCopy() bool { return v.Copy == "" && !v.Removed && !v.Changed }
+
+// oldDir describes a data directory that this restore or an earlier one has moved aside.
+type oldDir struct {
+	path      string
+	isChecked bool // it belongs to this mirror, and was read completely
+	private   int  // the number of its private versions that the restored data lacks
+	public    int  // the number of its public zips that the restored data lacks
+}
+
 // lossFinder compares the restored catalog with later ones.
 type lossFinder struct {
 	restored *checkedCatalog
 	pinned   map[module.Version]catalog.Pin // the pins of the restored catalog
-	replaced *replicate.Catalog             // nil if there is no readable old data
-	work     string                         // a directory for downloaded catalogs
-	now      time.Time
 
 	lost     map[module.Version]LostVersion
 	untagged map[string][]string // by module path: the deleted tags of a module that has lost such a version
 	orphans  []catalog.OrphanedZip
 	tokens   tokenFinder
-	unread   []string
+	dirs     []*oldDir
 }
 
-// findLost adds the lost private versions and tokens to the report, and what remains of the versions
-// to the plan.
-func (r *restore) findLost(ctx context.Context, src restoreSource, c *checkedCatalog, work string, p *plan) error {
-	old, err := c.Pins(ctx)
-	if err != nil || r.isDrill {
-		return err
-	}
-	state, err := history.Read(ctx, c.Reader, p.now)
-	if err != nil {
-		return err
-	}
-
+func newLossFinder(ctx context.Context, c *checkedCatalog, now time.Time) (*lossFinder, error) {
+	pins, pinsErr := c.Pins(ctx)
+	state, stateErr := history.Read(ctx, c.Reader, now)
 	f := &lossFinder{
 		restored: c,
 		pinned:   map[module.Version]catalog.Pin{},
-		replaced: r.old,
-		work:     work,
-		now:      p.now,
 		lost:     map[module.Version]LostVersion{},
 		untagged: map[string][]string{},
-		tokens:   tokenFinder{restored: state, revoked: map[string]bool{}},
+		tokens:   tokenFinder{restored: state, now: now, revoked: map[string]bool{}},
 	}
-	for _, pin := range old {
+	for _, pin := range pins {
 		f.pinned[pin.Module] = pin
 	}
+	return f, errors.Join(pinsErr, stateErr)
+}
 
-	r.compareLater(ctx, f, src)
-	r.report.LostUnknown, r.report.LostTokens = f.unread, f.tokens.lost(r.report)
+// dataDir returns the findings about the data directory at path.
+func (f *lossFinder) dataDir(path string) *oldDir {
+	if i := slices.IndexFunc(f.dirs, func(d *oldDir) bool { return d.path == path }); i >= 0 {
+		return f.dirs[i]
+	}
+	f.dirs = append(f.dirs, &oldDir{path: path})
+	return f.dirs[len(f.dirs)-1]
+}
+
+// keep adds the lost private versions and tokens to the report, and what remains of the versions to
+// the plan.
+func (f *lossFinder) keep(p *plan, report *RestoreReport) {
+	report.LostTokens, report.oldDirs = f.tokens.lost(*report), f.dirs
 
 	versions := slices.Collect(maps.Keys(f.lost))
 	module.Sort(versions)
 	for _, mv := range versions {
 		v := f.lost[mv]
-		r.report.Lost = append(r.report.Lost, v)
+		v.Removed = v.Removed || report.keepsRemoved(v.name())
+		report.Lost = append(report.Lost, v)
 		if !v.Changed {
 			p.pins = append(p.pins, catalog.Pin{Module: mv, ZipSum: v.Sum, ModSum: v.GoModSum})
 		}
@@ -110,189 +121,149 @@ func (r *restore) findLost(ctx context.Context, src restoreSource, c *checkedCat
 		p.facts = append(p.facts, modfacts.News{Path: path, Untagged: versions})
 	}
 	p.orphans = f.orphans
-	return ctx.Err()
 }
 
-// compareLater passes each later catalog to f. If two disagree about a version, the first one wins.
-// An unreadable one does not fail the restore, because its damage may be the reason for it.
-func (r *restore) compareLater(ctx context.Context, f *lossFinder, src restoreSource) {
-	knowsReplaced := false
-	if r.old != nil {
-		var err error
-		knowsReplaced, err = f.compareReplaced(ctx, r.old)
-		f.note(r.report.Replaced, err)
-	} else if r.report.Replaced != "" {
-		f.unread = append(f.unread, printable.Text(r.report.Replaced)+", which cannot be read")
-	}
+// compare adds all that d has, and that the restored catalog lacks.
+func (f *lossFinder) compare(ctx context.Context, d laterData, rel relation) error {
+	return cmp.Or(f.compareVersions(ctx, d, rel), f.tokens.compare(ctx, d, rel), f.findOrphans(ctx, d.Catalog))
+}
 
-	s, isContinuous := src.(*continuousSource)
-	address := r.report.LiveBucket
-	switch {
-	case isContinuous:
-		f.note(s.String(), f.compareContinuous(ctx, s))
-	case address == "" && knowsReplaced: // the replaced mirror had the newest data
-	case address == "":
-		f.unread = append(f.unread, "the time after the newest backup")
-	case r.report.Newer != nil && r.report.Newer.Unknown != "":
-		f.note(address, errors.New(r.report.Newer.Unknown))
-	default:
-		store, err := r.OpenBucket(address)
-		if err == nil {
-			err = f.compareBucket(ctx, store, r.OpenBucket)
+// compareVersions adds the private versions of d, and those that an earlier restore has pinned there.
+func (f *lossFinder) compareVersions(ctx context.Context, d laterData, rel relation) (err error) {
+	for m, readErr := range d.Manifests(ctx) {
+		if readErr == nil && m.Record.IsOwn() {
+			readErr = m.Validate() // a damaged row must not pin wrong hashes
 		}
-		f.note(address, err)
+		if readErr == nil {
+			readErr = f.compareVersion(ctx, d, rel, m)
+		}
+		err = cmp.Or(err, readErr)
 	}
 
-	if _, isTar := src.(*tarSource); r.Generation != "" && !isTar {
-		f.note("the newest generation", f.compareNewestGeneration(ctx, r.RestoreOptions))
+	pins, pinsErr := d.Pins(ctx)
+	for _, pin := range pins {
+		have, _, readErr := f.restoredVersion(ctx, pin.Module)
+		if readErr == nil && have != pin && f.pinned[pin.Module] != pin {
+			readErr = f.add(ctx, d, pin, have, nil)
+		}
+		err = cmp.Or(err, readErr)
 	}
+	return cmp.Or(err, pinsErr)
 }
 
-func (f *lossFinder) note(source string, err error) {
-	if err != nil {
-		f.unread = append(f.unread, printable.Text(fmt.Sprintf("%s, which cannot be read: %v", source, err)))
-	}
-}
-
-// compareReplaced compares the replaced mirror, and reports whether it continues the backup. It may
-// instead be an old disk, or the empty mirror that a new machine has started.
-func (f *lossFinder) compareReplaced(ctx context.Context, replaced *replicate.Catalog) (continues bool, _ error) {
-	if err := f.compare(ctx, replaced); err != nil {
-		return false, err
-	}
-	isBehind, sameCluster := compareStates(ctx, f.restored.Catalog, replaced)
-	return sameCluster && !isBehind, nil
-}
-
-// compareContinuous compares the end of the backup that is restored, and of the one that continues
-// it at another address.
-func (f *lossFinder) compareContinuous(ctx context.Context, s *continuousSource) error {
-	if s.at.IsZero() {
+func (f *lossFinder) compareVersion(ctx context.Context, d laterData, rel relation, m artifact.Manifest) error {
+	if !m.Record.IsOwn() && !d.isDataDir() {
 		return nil
 	}
-
-	err := s.latestErr
-	if s.latestCatalog != nil {
-		err = f.compare(ctx, s.latestCatalog)
-	}
-
-	next, address, moveErr := continuous.Newest(ctx, s.store, s.openOther)
-	if moveErr == nil && address != s.String() {
-		moveErr = f.compareBucket(ctx, next, s.openOther)
-	}
-	f.note(address, moveErr)
-	return err
-}
-
-func (f *lossFinder) compareBucket(ctx context.Context, store bucket.Store, open continuous.Opener) error {
-	store, _, err := continuous.Newest(ctx, store, open)
+	have, stored, err := f.restoredVersion(ctx, m.Module)
 	if err != nil {
 		return err
 	}
-	return f.compareDownload(ctx, func(path string) error {
-		_, err := continuous.WriteCatalog(ctx, store, time.Time{}, path)
-		return err
-	})
-}
 
-func (f *lossFinder) compareNewestGeneration(ctx context.Context, o RestoreOptions) error {
-	o.Generation = ""
-	newest, err := o.openSource(ctx)
-	if err != nil {
-		return err
-	}
-	err = f.compareDownload(ctx, func(path string) error { return newest.catalog(ctx, path) })
-	return errors.Join(err, newest.Close())
-}
-
-// compareDownload compares the catalog that download writes to a new file.
-func (f *lossFinder) compareDownload(ctx context.Context, download func(path string) error) error {
-	path := filepath.Join(f.work, "later-"+catalog.Name)
-	defer os.Remove(path)
-
-	if err := download(path); err != nil {
-		return err
-	}
-
-	later, err := replicate.OpenCatalogFile(path)
-	if err != nil {
-		return err
-	}
-	defer later.Close() // opened read-only, so the error can be ignored
-	return f.compare(ctx, later)
-}
-
-// compare adds all that a later catalog has, and that the restored one lacks.
-func (f *lossFinder) compare(ctx context.Context, later *replicate.Catalog) error {
-	return cmp.Or(f.compareVersions(ctx, later), f.tokens.compare(ctx, later, f.now), f.findOrphans(ctx, later))
-}
-
-// compareVersions adds the private versions of later, and those that an earlier restore has pinned there.
-func (f *lossFinder) compareVersions(ctx context.Context, later *replicate.Catalog) error {
-	for m, err := range later.Manifests(ctx) {
+	// Older data still has the zips that were removed or evicted since.
+	if isOlder := rel.precedes || d.isDataDir() && rel.ours.DescendsFrom(rel.theirs); isOlder && stored.Zip.IsZero() {
+		dropped, _, err := f.restored.Retention().LastDrop(ctx, m.Module)
 		if err != nil {
 			return err
 		}
-		if !m.Record.IsOwn() {
-			continue
-		}
-		if err := m.Validate(); err != nil { // a damaged row must not pin wrong hashes
-			return err
-		}
-
-		pin := catalog.Pin{Module: m.Module, ZipSum: m.ZipSum, ModSum: m.ModSum}
-		if err := f.add(ctx, later, pin, !m.Zip.IsZero()); err != nil {
-			return err
+		if dropped > 0 || isRemoved(ctx, f.restored.Catalog, m.Module) {
+			return nil
 		}
 	}
 
-	pins, err := later.Pins(ctx)
-	for _, pin := range pins {
-		if f.pinned[pin.Module] != pin {
-			const hasZip = false
-			err = errors.Join(err, f.add(ctx, later, pin, hasZip))
+	lacksZip := !m.Zip.IsZero() && stored.Zip.IsZero()
+	if !m.Record.IsOwn() {
+		if lacksZip {
+			f.dataDir(d.name).public++
 		}
-	}
-	return err
-}
-
-// add records a version of later as lost, unless the restored catalog has as much of it.
-func (f *lossFinder) add(ctx context.Context, later *replicate.Catalog, p catalog.Pin, hasZip bool) error {
-	if _, known := f.lost[p.Module]; known {
 		return nil
 	}
 
-	have, isKnown := f.pinned[p.Module]
-	m, err := f.restored.Manifest(ctx, p.Module)
-	if err == nil {
-		have, isKnown = catalog.Pin{Module: m.Module, ZipSum: m.ZipSum, ModSum: m.ModSum}, true
-		if have == p && (!hasZip || !m.Zip.IsZero()) {
-			return nil
-		}
-	} else if !errors.Is(err, fs.ErrNotExist) {
-		return err
+	pin := catalog.Pin{Module: m.Module, ZipSum: m.ZipSum, ModSum: m.ModSum}
+	if isStored := stored.Module == m.Module; isStored && have == pin && !lacksZip {
+		return nil
 	}
+	return f.add(ctx, d, pin, have, &m)
+}
 
-	publisher, publisherErr := later.Provenance(ctx, p.Module)
-	facts, factsErr := later.ModuleFacts(ctx, p.Module.Path, p.Module.Version)
-	tagDeleted := isTagDeleted(facts, p.Module.Version)
-	if tagDeleted && f.untagged[p.Module.Path] == nil {
+// restoredVersion returns the hashes and the manifest that the restored catalog has for a version.
+// Each is zero if it has none.
+func (f *lossFinder) restoredVersion(ctx context.Context, mv module.Version) (catalog.Pin, artifact.Manifest, error) {
+	m, err := f.restored.Manifest(ctx, mv)
+	if errors.Is(err, fs.ErrNotExist) {
+		return f.pinned[mv], artifact.Manifest{}, nil
+	}
+	return catalog.Pin{Module: mv, ZipSum: m.ZipSum, ModSum: m.ModSum}, m, err
+}
+
+func isRemoved(ctx context.Context, c *replicate.Catalog, mv module.Version) bool {
+	return errors.As(c.Retention().CheckRemoved(ctx, mv), new(*artifact.RemovedError))
+}
+
+// add records as lost a version that has the hashes p in d, and have in the restored catalog. If d has
+// only pinned it, m is nil.
+func (f *lossFinder) add(ctx context.Context, d laterData, p, have catalog.Pin, m *artifact.Manifest) error {
+	publisher, publisherErr := d.Provenance(ctx, p.Module)
+	facts, factsErr := d.ModuleFacts(ctx, p.Module.Path, p.Module.Version)
+	v := LostVersion{
+		Module:     p.Module.Path,
+		Version:    p.Module.Version,
+		Sum:        p.ZipSum,
+		GoModSum:   p.ModSum,
+		Uploaded:   publisher.By != "",
+		TagDeleted: isTagDeleted(facts, p.Module.Version),
+		Removed:    isRemoved(ctx, d.Catalog, p.Module),
+		Changed:    have != catalog.Pin{} && have != p,
+		isOnlyPin:  m == nil,
+	}
+	if v.TagDeleted && f.untagged[p.Module.Path] == nil {
 		f.untagged[p.Module.Path] = facts.Untagged
 	}
 
-	_, notStoredErr := later.Manifest(ctx, p.Module)
-	f.lost[p.Module] = LostVersion{
-		Module:      p.Module.Path,
-		Version:     p.Module.Version,
-		Sum:         p.ZipSum,
-		GoModSum:    p.ModSum,
-		Uploaded:    publisher.By != "",
-		TagDeleted:  tagDeleted,
-		Removed:     errors.As(later.Retention().CheckRemoved(ctx, p.Module), new(*artifact.RemovedError)),
-		Changed:     isKnown && have != p,
-		isInOldData: later == f.replaced && notStoredErr == nil,
+	if m != nil && !v.Removed && d.isDataDir() {
+		f.dataDir(d.name).private++
 	}
+	if m != nil && !v.Removed && d.hasFiles(ctx, *m) {
+		v.Copy, v.importFrom = d.name, d.importFrom
+	}
+
+	if known, ok := f.lost[p.Module]; ok {
+		v = known.completedBy(v)
+	}
+	f.lost[p.Module] = v
 	return errors.Join(publisherErr, factsErr)
+}
+
+// completedBy adds what other data knows of the same content. After a restore, only the data from
+// before it knows that a pinned version was uploaded, and has its files.
+func (v LostVersion) completedBy(other LostVersion) LostVersion {
+	if other.Sum != v.Sum || other.GoModSum != v.GoModSum {
+		return v
+	}
+
+	if v.isOnlyPin {
+		other.Removed = other.Removed || v.Removed
+		other.TagDeleted = other.TagDeleted || v.TagDeleted
+		return other
+	}
+	if v.Copy == "" {
+		v.Copy, v.importFrom = other.Copy, other.importFrom
+	}
+	return v
+}
+
+// hasFiles reports whether the files of m can be read from d. Those of a backup are not verified.
+func (d laterData) hasFiles(ctx context.Context, m artifact.Manifest) bool {
+	if !d.isDataDir() {
+		return !d.isDamaged
+	}
+
+	blobs, err := store.OpenReadOnly(d.name)
+	if err != nil {
+		return false
+	}
+	defer blobs.Close() // opened read-only, so the error can be ignored
+	return !slices.ContainsFunc(blobsOf(m), func(use blobUse) bool { return blobs.Verify(ctx, use.ref) != nil })
 }
 
 // printLost names every lost version. The list is never shortened, because the later catalogs may

@@ -3,7 +3,6 @@ package backup
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -12,7 +11,6 @@ import (
 	"time"
 
 	"modmirror/mirror/base/printable"
-	"modmirror/replicate"
 	"modmirror/replicate/catalog"
 	"modmirror/replicate/history"
 )
@@ -29,25 +27,25 @@ type LostToken struct {
 // tokenFinder collects the tokens of later catalogs.
 type tokenFinder struct {
 	restored history.State
+	now      time.Time
 	valid    []catalog.Token // the CI and edge tokens that a later catalog accepts
 	revoked  map[string]bool // the hashes that a later catalog has revoked
 }
 
-// compare adds the tokens of a catalog, unless it belongs to another mirror or precedes the backup.
-func (f *tokenFinder) compare(ctx context.Context, later *replicate.Catalog, now time.Time) error {
-	ours := f.restored
-	theirs, err := history.Read(ctx, later.Reader, now)
-	isBehind := theirs.Cluster == ours.Cluster && theirs.Index < ours.Index
-	if !theirs.IsRelated(ours) || ours.DescendsFrom(theirs) || isBehind {
-		return err
+// compare adds the tokens of d, unless it belongs to another mirror or precedes the backup.
+func (f *tokenFinder) compare(ctx context.Context, d laterData, rel relation) error {
+	// A catalog that is read from a bucket counts the bucket's last cluster among its ancestors.
+	isAncestor := rel.ours.DescendsFrom(rel.theirs) && d.origin != laterBackup
+	if !rel.theirs.IsRelated(rel.ours) || isAncestor || rel.precedes {
+		return nil
 	}
 
-	maps.Copy(f.revoked, theirs.Revoked)
-	return errors.Join(err, later.EachToken(ctx, func(t catalog.Token) {
-		if t.Kind == catalog.CI && !t.Expired(now) {
+	maps.Copy(f.revoked, rel.theirs.Revoked)
+	return d.EachToken(ctx, func(t catalog.Token) {
+		if t.Kind == catalog.CI && !t.Expired(f.now) {
 			f.valid = append(f.valid, t)
 		}
-	}))
+	})
 }
 
 // lost returns the collected tokens that the restored cluster refuses, sorted by name.

@@ -10,6 +10,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/printable"
+	"modmirror/mirror/store/bucket"
 	"modmirror/replicate/backup/continuous"
 	"modmirror/replicate/catalog"
 )
@@ -28,6 +29,7 @@ func (r *restore) findNewer(ctx context.Context, c *checkedCatalog, work string)
 
 	d, err := r.compareWithBucket(ctx, c, work)
 	if err != nil {
+		r.liveBucketErr = err
 		d = continuous.Difference{Bucket: r.report.LiveBucket, Unknown: err.Error()}
 	}
 
@@ -48,24 +50,32 @@ func (r *restore) findNewer(ctx context.Context, c *checkedCatalog, work string)
 	return ctx.Err()
 }
 
-func (r *restore) compareWithBucket(ctx context.Context, c *checkedCatalog,
-	work string) (d continuous.Difference, err error) {
-	if r.OpenBucket == nil {
-		return d, errors.ErrUnsupported
-	}
-	store, err := r.OpenBucket(r.report.LiveBucket)
+func (r *restore) compareWithBucket(ctx context.Context, c *checkedCatalog, work string) (continuous.Difference, error) {
+	store, err := r.openContinuous(ctx, r.report.LiveBucket)
 	if err != nil {
-		return d, err
-	}
-
-	probeCtx, cancel := context.WithTimeout(ctx, probeTimeout)
-	defer cancel()
-	if exists, err := continuous.Exists(probeCtx, store); err != nil {
-		return d, err
-	} else if !exists {
-		return d, fmt.Errorf("it has no backup: %w", fs.ErrNotExist)
+		return continuous.Difference{}, err
 	}
 	return continuous.Compare(ctx, c.Reader, store, r.OpenBucket, work)
+}
+
+// openContinuous opens the continuous backup at an address that a catalog names.
+func (r *restore) openContinuous(ctx context.Context, address string) (bucket.Store, error) {
+	if r.OpenBucket == nil {
+		return nil, errors.ErrUnsupported
+	}
+	store, err := r.OpenBucket(address)
+	if err != nil {
+		return nil, err
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	if exists, err := continuous.Exists(ctx, store); err != nil {
+		return nil, err
+	} else if !exists {
+		return nil, fmt.Errorf("it has no backup: %w", fs.ErrNotExist)
+	}
+	return store, nil
 }
 
 func (r RestoreReport) printNewer(w io.Writer) {

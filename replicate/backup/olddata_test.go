@@ -58,13 +58,19 @@ func publicVersion(name string) module.Version {
 
 // wantRestrictions checks the catalog before any node has run on it.
 func (m restrictedMirror) wantRestrictions(want bool) {
+	m.s.t.Helper()
+	m.wantChanges(m.s.dir, want, want)
+}
+
+// wantChanges checks whether the catalog in dir has the revocation and the key, and the other rules.
+func (m restrictedMirror) wantChanges(dir string, wantRevocations, wantRules bool) {
 	t := m.s.t
 	t.Helper()
-	if rep, err := Fsck(t.Context(), m.s.dir, nil); err != nil || len(rep.Problems) > 0 {
+	if rep, err := Fsck(t.Context(), dir, nil); err != nil || len(rep.Problems) > 0 {
 		t.Errorf("fsck: %+v, %v", rep, err)
 	}
 
-	c, err := OpenCatalog(m.s.dir)
+	c, err := OpenCatalog(dir)
 	must(t, err)
 	defer c.Close()
 	tokens, tokensErr := c.Tokens(t.Context())
@@ -79,6 +85,10 @@ func (m restrictedMirror) wantRestrictions(want bool) {
 		"policy":      rules.Policy.Text == "rules: []\n",
 		"signing key": key.Verifier != "",
 	} {
+		want := wantRules
+		if change == "revocation" || change == "signing key" {
+			want = wantRevocations
+		}
 		if got != want {
 			t.Errorf("the restored catalog has the %s: %v, want %v", change, got, want)
 		}
@@ -118,13 +128,16 @@ func TestRestoreRepeatsRestrictionsOfOldData(t *testing.T) {
 		m.wantRestrictions(false)
 	})
 
-	t.Run("not if the operator goes back", func(t *testing.T) {
+	t.Run("only revocation and key if the operator goes back", func(t *testing.T) {
 		m := newRestrictedMirror(t)
 		generations, err := os.ReadDir(filepath.Join(m.replace.From, "generations"))
 		must(t, err)
 		m.replace.Generation = generations[0].Name()
-		m.says(m.replace, "was revoked after the backup: token leaked", "repeat modmirror remove", "-kept from")
-		m.wantRestrictions(false)
+		for range 2 {
+			m.says(m.replace, "kept from the old data: token revoked: leaked", "kept from the old data: the signing key",
+				"repeat modmirror remove example.com/m1", "policy 1 of the replaced mirror", "blocks --recheck example.com/m2")
+			m.wantChanges(m.s.dir, true, false)
+		}
 	})
 
 	t.Run("not those of another mirror", func(t *testing.T) {

@@ -21,6 +21,7 @@ type plan struct {
 	facts       []modfacts.News   // the deleted tags of later data
 	unconfirmed []int64           // the changes whose blobs have left the bucket's blobs/
 	commands    []catalog.Command // repeat the changes of later data
+	revoked     []catalog.Token   // the secrets that later data has revoked
 	now         time.Time
 	policyTime  time.Time // of a policy among the commands
 }
@@ -33,17 +34,22 @@ func (r *restore) makePlan(ctx context.Context, src restoreSource, work string, 
 		p.unconfirmed = rep.erasedSeqs
 	}
 
-	if err := r.findRestrictions(ctx, c, p.now); err != nil {
+	revocations, revocationsErr := newRevocationFinder(ctx, c, p.now)
+	losses, lossesErr := newLossFinder(ctx, c, p.now)
+	if err := errors.Join(revocationsErr, lossesErr, r.listOldNodes(ctx, c)); err != nil {
 		return p, err
-	}
-	if rep := r.report.Repeated; rep != nil {
-		p.commands, p.policyTime = rep.commands, rep.Rules.Policy.Time
 	}
 
-	if err := r.findLost(ctx, src, c, work, &p); err != nil {
-		return p, err
+	k := &comparison{restore: r, restored: c, work: work, now: p.now, revocations: revocations, losses: losses}
+	k.compareAll(ctx, src)
+	r.report.LostUnknown, r.report.hasUnknownChanges = k.unread, !k.knowsAllChanges()
+
+	revocations.keep(&p, &r.report)
+	if rep := r.report.Repeated; rep != nil {
+		p.commands, p.policyTime = append(p.commands, rep.commands...), rep.Rules.Policy.Time
 	}
-	return p, errors.Join(r.listWithoutSource(ctx, c), r.listLostChanges(ctx, src, c), r.listOldNodes(ctx, c))
+	losses.keep(&p, &r.report)
+	return p, errors.Join(ctx.Err(), r.listWithoutSource(ctx, c), r.listValidTokens(ctx, c))
 }
 
 // apply writes the plan into the closed catalog at path.
@@ -61,7 +67,7 @@ func (p plan) apply(path string) error {
 	}
 
 	if err := catalog.Repeat(path, p.commands, p.now, p.policyTime); err != nil {
-		return fmt.Errorf("repeat the changes of the old data: %w", err)
+		return fmt.Errorf("repeat the changes of later data: %w", err)
 	}
-	return nil
+	return catalog.AddRevoked(path, p.revoked)
 }

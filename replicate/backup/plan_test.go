@@ -60,7 +60,7 @@ func TestRestoreNamesLaterTokens(t *testing.T) {
 		o := v.options()
 		o.At = earlier
 		rep := v.says(o, "lost edge token", "token add paris --edge --read '*' --expires never",
-			"modmirror token revoke renewed\n      modmirror token add renewed --read corp.example.com")
+			"token revoked: renewed", "-token revoke renewed", "modmirror token add renewed --read corp.example.com")
 		wantLostTokens(t, rep, "deploy", "paris", "renewed")
 
 		// An old disk has tokens that the backup has revoked.

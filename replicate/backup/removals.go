@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -13,28 +14,37 @@ import (
 // latestPolicy is the version number that selects a catalog's current policy.
 const latestPolicy = 0
 
-// listRemovals adds to r.report the removals, malware blocks and policy that the restore will undo,
-// because the backup's catalog c lacks them. It finds them in later, a more recent catalog such as
-// that of the mirror being replaced.
-func (r *restore) listRemovals(ctx context.Context, c *checkedCatalog, later *replicate.Catalog) {
+// listUndoneRules adds to r.report the removals, malware blocks and policy of a later catalog that
+// the backup's catalog c lacks, and that the restore does not repeat.
+func (r *restore) listUndoneRules(ctx context.Context, c *checkedCatalog, later *replicate.Catalog) {
+	report, kept := &r.report, cmp.Or(r.report.Repeated, &Repeated{})
+	addOnce := func(list *[]string, version string) {
+		if !slices.Contains(*list, version) {
+			*list = append(*list, version)
+		}
+	}
+
 	restored, _ := c.Policies().Policy(ctx, latestPolicy) // cannot fail, since all rows of c have been verified
-	if last, _ := later.Policies().Policy(ctx, latestPolicy); last.Text != restored.Text {
-		r.report.Policy = last.Version
+	last, _ := later.Policies().Policy(ctx, latestPolicy)
+	if hasNewerPolicy := kept.Policy > 0 || report.Policy > 0; last.Text != restored.Text && !hasNewerPolicy {
+		report.Policy = last.Version
 	}
 
 	all, _ := later.Retention().Removals(ctx)
 	for _, removal := range all {
-		if c.Retention().CheckRemoved(ctx, removal.Module) == nil {
-			r.report.Allowed = append(r.report.Allowed, removal.Module.String())
+		version := removal.Module.String()
+		if c.Retention().CheckRemoved(ctx, removal.Module) == nil && !report.keepsRemoved(version) {
+			addOnce(&report.Allowed, version)
 		}
 	}
 
 	restoredBlocks, _ := c.Blocks().All(ctx)
+	inForce := slices.Concat(restoredBlocks, kept.Rules.Blocks)
 	blocks, _ := later.Blocks().All(ctx)
 	for _, b := range blocks {
-		isRestored := slices.ContainsFunc(restoredBlocks, func(k artifact.Block) bool { return k.Module == b.Module })
-		if block := artifact.BlockOfRow(b); block.Stored && !isRestored {
-			r.report.Unblocked = append(r.report.Unblocked, block.Module.String())
+		isInForce := slices.ContainsFunc(inForce, func(k artifact.Block) bool { return k.Module == b.Module })
+		if block := artifact.BlockOfRow(b); block.Stored && !isInForce {
+			addOnce(&report.Unblocked, block.Module.String())
 		}
 	}
 }

@@ -33,6 +33,7 @@ type restoreNote struct {
 
 const (
 	asidePrefix = "replaced-"
+	resetPrefix = "old-node-" // see [replicate.Reset]
 	workPrefix  = ".restore-"
 )
 

@@ -20,6 +20,7 @@ type encryptedSource struct {
 	ids        Identities
 	packs      []pack
 	generation encryptedGeneration
+	later      []encryptedGeneration // the generations after it, the oldest first
 	manifest   Manifest
 }
 
@@ -34,9 +35,9 @@ func openEncryptedSource(ctx context.Context, d files, name string, ids Identiti
 	s.packs = index.Packs
 
 	found := false
-	for _, g := range index.Generations { // oldest first
+	for i, g := range index.Generations { // oldest first
 		if name == "" || g.Name == name {
-			s.generation, found = g, true
+			s.generation, s.later, found = g, index.Generations[i+1:], true
 		}
 	}
 

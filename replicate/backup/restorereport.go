@@ -22,7 +22,7 @@ type RestoreReport struct {
 	Cluster  string   `json:"cluster"`
 	Manifest Manifest `json:"manifest"`
 	Replaced string   `json:"replaced,omitempty"` // directory with the files of the replaced mirror
-	// Repeated is nil if there is no old data of this mirror, or if the operator has chosen to go back.
+	// Repeated is nil if there is no old data of this mirror, and no other data has a revocation.
 	Repeated  *Repeated `json:"repeated,omitempty"`
 	OldUnread []string  `json:"oldUnread,omitempty"` // the parts of the old data that cannot be read
 	// LostUploads lists the uploads whose files the restore has lost; see [RestoreReport.Err].
@@ -71,10 +71,12 @@ type RestoreReport struct {
 
 	withoutBlob []module.Version // the versions of the restored catalog that have lost a file
 
-	backupDir         string // the absolute path of the backup, if it is an unencrypted directory
-	hadPeers          bool   // the old cluster is known to have had several nodes
-	hasUnknownChanges bool   // later revocations, removals or policies may be missing from the report
-	wentBack          bool   // the operator has chosen an earlier state
+	backupDir         string    // the absolute path of the backup, if it is an unencrypted directory
+	hadPeers          bool      // the old cluster is known to have had several nodes
+	hasUnknownChanges bool      // later revocations, removals or policies may be missing from the report
+	wentBack          bool      // the operator has chosen an earlier state
+	isEncrypted       bool      // reading the backup needs --identity
+	oldDirs           []*oldDir // the readable data directories that restores have moved aside, the newest first
 }
 
 // Print writes the report in human-readable form.
@@ -117,7 +119,7 @@ func PrintLiveBucket(w io.Writer, address string) {
 func (r RestoreReport) printChecked(w io.Writer) {
 	m := r.Manifest
 	if r.Continuous != nil {
-		r.Continuous.printMoment(w, m.Point, r.Repeated != nil && r.Repeated.isComplete)
+		r.Continuous.printMoment(w, m.Point, r.Repeated.isOldDataComplete())
 		defer r.Continuous.printGaps(w, m.Blobs)
 	} else {
 		fmt.Fprintf(w, "backup of cluster %s at entry %d, made %s\n",

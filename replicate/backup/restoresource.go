@@ -38,6 +38,9 @@ type restoreSource interface {
 // openRestoreSource opens a backup directory or a tar file. If path is "-", it reads a tar from the
 // given reader. For a directory, the name argument selects one of the backups in it.
 func openRestoreSource(ctx context.Context, path, name string, in io.Reader, ids Identities) (restoreSource, error) {
+	if path == "-" && name != "" {
+		return nil, errTarGeneration
+	}
 	if path == "-" {
 		return openTarSource("the standard input", io.NopCloser(in), ids)
 	}
@@ -55,7 +58,7 @@ func openRestoreSource(ctx context.Context, path, name string, in io.Reader, ids
 	}
 
 	if name != "" {
-		return nil, usageError("--generation: a tar is one generation")
+		return nil, errTarGeneration
 	}
 	if !fi.Mode().IsRegular() {
 		return nil, fmt.Errorf("it has the type %v, but must be a directory or a file", fi.Mode().Type())
@@ -66,6 +69,8 @@ func openRestoreSource(ctx context.Context, path, name string, in io.Reader, ids
 	}
 	return openTarSource(path, f, ids)
 }
+
+var errTarGeneration = usageError("--generation: a tar is one generation")
 
 // dirSource is a restoreSource that reads one [generation] from an unencrypted backup directory.
 type dirSource struct {

@@ -27,16 +27,18 @@ type tarSource struct {
 	stream io.Reader
 	close  func() error
 	tar    *tar.Reader
+
+	isEncrypted bool
 }
 
 // openTarSource opens a tar, which may be encrypted. It takes ownership of the reader, and closes
 // it on error.
 func openTarSource(name string, in io.ReadCloser, ids Identities) (*tarSource, error) {
-	plain, err := ids.decryptIfNeeded(in)
+	plain, isEncrypted, err := ids.decryptIfNeeded(in)
 	if err != nil {
 		return nil, errors.Join(err, in.Close())
 	}
-	return &tarSource{name: name, stream: plain, close: in.Close}, nil
+	return &tarSource{name: name, stream: plain, close: in.Close, isEncrypted: isEncrypted}, nil
 }
 
 func (s *tarSource) String() string { return s.name }

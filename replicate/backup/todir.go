@@ -49,7 +49,7 @@ type plainDir interface {
 func (m *maker) writeDir(ctx context.Context, d plainDir, stagingDir string, c *checkedCatalog, keep int) error {
 	all, archived, err := readGenerations(ctx, d)
 	if err == nil && len(all) > 0 {
-		err = checkOrder(all[len(all)-1].manifest.Point, c.manifest.Point)
+		err = checkFollows(ctx, d, all[len(all)-1], stagingDir, c)
 	}
 	if err != nil {
 		return err

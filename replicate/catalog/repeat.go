@@ -1,6 +1,7 @@
 package catalog
 
 import (
+	"context"
 	"errors"
 	"io/fs"
 	"time"
@@ -37,6 +38,33 @@ func (tx Tx) repeat(commands []Command) error {
 		}
 	}
 	return nil
+}
+
+// RevokedTokens returns the hash and the expiry of each revoked or rotated secret. After an error, it
+// also returns those that are readable.
+func (c *Reader) RevokedTokens(ctx context.Context) (all []Token, err error) {
+	var damage error
+	err = c.Read(ctx, func(tx Tx) error {
+		return tx.eachRow(bucketRevoked, func(key, value []byte) error {
+			t, err := parseRevoked(key, value)
+			if err != nil {
+				damage = err
+			} else {
+				all = append(all, t)
+			}
+			return nil
+		})
+	})
+	return all, errors.Join(err, damage)
+}
+
+// AddRevoked adds the result of [Reader.RevokedTokens] to the restored catalog at path. It ends no
+// token there, but a later restore of a backup that has such a token learns of its revocation.
+func AddRevoked(path string, secrets []Token) error {
+	if len(secrets) == 0 {
+		return nil
+	}
+	return updateRestored(path, func(tx Tx) error { return tx.markRevoked(secrets...) })
 }
 
 // updateRestored changes the restored catalog at path, at the feature level of the new cluster.

@@ -14,6 +14,7 @@ import (
 	"modmirror/cmd/internal/client"
 	"modmirror/cmd/internal/config"
 	"modmirror/mirror/base/disk"
+	"modmirror/mirror/base/printable"
 	"modmirror/mirror/store"
 	"modmirror/mirror/web/usage"
 	"modmirror/replicate"
@@ -107,8 +108,9 @@ next, after a restore or recovery on another node:
 next, if the cluster runs, and modmirror cluster members still lists %s:
   on another node: modmirror cluster remove %[2]s    (not if this was a copy, and the original still runs)
   then start this node with its usual settings
-when modmirror cluster status shows no missing blobs, the directory %[3]s can be deleted
-`, movedTo, name, filepath.Base(movedTo))
+if this node may have uploads that the cluster lacks, keep that directory, and copy them before this node starts:
+  modmirror import %[3]s --peer NODE    (a running node of the cluster)
+`, movedTo, name, printable.Shell(movedTo))
 }
 
 // summarizeBlobs formats the number and size of the blobs in a data directory.

@@ -30,16 +30,19 @@ const (
 // oldNode is what a restore finds at a node that may belong to the backup's cluster.
 type oldNode struct {
 	address string
-	// cluster is set if the node has a quorum, and belongs to the backup's cluster or to one that was
-	// restored or recovered from it.
-	cluster string
+	client  *client.Client
+	// cluster is set if the node belongs to the backup's cluster, or to one that was restored or
+	// recovered from it.
+	cluster   string
+	hasQuorum bool
 	// unchecked is true if the address accepts connections, but the node there could not be queried.
 	unchecked bool
 }
 
-// warnIfRunning warns if the backup's cluster still runs. The operator then probably wants another
-// member or a test, and the restored node would start a second cluster instead.
-func (r *restoreRun) warnIfRunning(ctx context.Context, fs *pflag.FlagSet, report backup.RestoreReport) {
+func (n oldNode) runs() bool { return n.cluster != "" && n.hasQuorum }
+
+// findOldNodes queries the nodes on this machine, and those at the addresses of the backup's cluster.
+func (r *restoreRun) findOldNodes(ctx context.Context, fs *pflag.FlagSet, report backup.RestoreReport) []oldNode {
 	peer.AwaitNames(ctx, report.OldNodes...)
 	ctx, cancel := context.WithTimeout(ctx, oldNodeWait)
 	defer cancel()
@@ -58,7 +61,26 @@ func (r *restoreRun) warnIfRunning(ctx context.Context, fs *pflag.FlagSet, repor
 	fairshare.Each(len(clients), maxOldNodes, func(i int) {
 		nodes[i] = queryOldNode(ctx, &clients[i], report.Manifest.Point.Cluster)
 	})
-	printOldNodes(r.opts.Log, nodes, report)
+	return nodes
+}
+
+// withOldNode calls use with a running node of the backup's cluster, if there is one. It prefers a
+// node with a quorum, which has the latest revocations.
+func withOldNode(ctx context.Context, nodes []oldNode, use func(backup.Node) error) error {
+	i := slices.IndexFunc(nodes, oldNode.runs)
+	if i < 0 {
+		i = slices.IndexFunc(nodes, func(n oldNode) bool { return n.cluster != "" })
+	}
+	if i < 0 {
+		return nil
+	}
+
+	conn, err := nodes[i].client.Dial(ctx)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	return use(sourceNode{Conn: conn, member: conn.Node})
 }
 
 // memberClient returns a client with the credentials of the command, or else with those of the node
@@ -81,14 +103,12 @@ func (r *restoreRun) memberClient(fs *pflag.FlagSet, replaced string) client.Cli
 func queryOldNode(ctx context.Context, c *client.Client, backedUp string) oldNode {
 	isMember := c.Peer != ""
 	view, err := c.View(ctx)
-	node := oldNode{address: c.Peer}
+	node := oldNode{address: c.Peer, client: c}
 	if err != nil {
 		node.unchecked = isMember && !errors.Is(err, client.ErrNoCluster) && peer.IsListening(ctx, c.Peer)
 		return node
 	}
-	if view.Leader == "" || !view.Quorum().IsAvailable() {
-		return node
-	}
+	node.hasQuorum = view.Leader != "" && view.Quorum().IsAvailable()
 
 	lineage := []string{view.Cluster}
 	if status, err := api.ShowStatus.Call(ctx, c, api.None{}); err == nil {
@@ -100,8 +120,10 @@ func queryOldNode(ctx context.Context, c *client.Client, backedUp string) oldNod
 	return node
 }
 
-func printOldNodes(w io.Writer, nodes []oldNode, report backup.RestoreReport) {
-	running := slices.IndexFunc(nodes, func(n oldNode) bool { return n.cluster != "" })
+// warnIfRunning warns if the backup's cluster still runs. The operator then probably wants another
+// member or a test, and the restored node would start a second cluster instead.
+func warnIfRunning(w io.Writer, nodes []oldNode, report backup.RestoreReport) {
+	running := slices.IndexFunc(nodes, oldNode.runs)
 	unchecked := slices.IndexFunc(nodes, func(n oldNode) bool { return n.unchecked })
 	switch {
 	case running >= 0 && nodes[running].cluster == report.Manifest.Point.Cluster:

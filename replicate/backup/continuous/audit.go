@@ -59,30 +59,31 @@ func (c Cluster) NoteCheck(ctx context.Context) error {
 	return c.audit(ctx, catalog.ActionBucketCheck, "an operator has scrubbed the bucket after a loss", catalog.Facts{})
 }
 
-// An auditFingerprint identifies one audit log entry. Revocations, removals and policies do not
+// An AuditFingerprint identifies one audit log entry. Revocations, removals and policies do not
 // necessarily change the catalog's Merkle tree. Once the Raft log is compacted, the audit log may
 // thus be the only way to tell that two catalogs differ.
-type auditFingerprint struct {
+type AuditFingerprint struct {
 	Number int64  `json:"number"` // 0 if the audit log is empty
 	Sum    string `json:"sum"`
 }
 
-func fingerprintOf(a catalog.Audit) *auditFingerprint {
+func fingerprintOf(a catalog.Audit) *AuditFingerprint {
 	if a.Number == 0 {
-		return &auditFingerprint{}
+		return &AuditFingerprint{}
 	}
 	sum := sha256.Sum256(fmt.Appendf(nil, "%d %q %q %q", a.Time.UnixNano(), a.Actor, a.Action, a.Reason))
-	return &auditFingerprint{Number: a.Number, Sum: fmt.Sprintf("%.16x", sum)}
+	return &AuditFingerprint{Number: a.Number, Sum: fmt.Sprintf("%.16x", sum)}
 }
 
-func lastAudit(ctx context.Context, c *catalog.Reader) (*auditFingerprint, error) {
+// LastAudit returns the fingerprint of the newest entry in c's audit log.
+func LastAudit(ctx context.Context, c *catalog.Reader) (*AuditFingerprint, error) {
 	last, err := c.LastAudit(ctx, catalog.AuditFilter{})
 	return fingerprintOf(last), err
 }
 
-// isIn reports whether c's audit log contains the entry that m identifies. The second result is
-// false if that cannot be determined, because m is nil or c has pruned the entry with that number.
-func (f *auditFingerprint) isIn(ctx context.Context, c *catalog.Reader) (has, known bool, err error) {
+// IsIn reports whether c's audit log contains the entry that f identifies. The second result is
+// false if that cannot be determined, because f is nil or c has pruned the entry with that number.
+func (f *AuditFingerprint) IsIn(ctx context.Context, c *catalog.Reader) (has, known bool, err error) {
 	if f == nil {
 		return false, false, nil
 	}

@@ -196,7 +196,7 @@ func (w *Writer) isUpToDate(ctx context.Context, t tip) (bool, error) {
 	if seq, _ := ours.Root(); s.Point.Seq > seq {
 		return false, nil
 	}
-	if has, _, err := s.Audit.isIn(ctx, ours.Reader); !has || err != nil {
+	if has, _, err := s.Audit.IsIn(ctx, ours.Reader); !has || err != nil {
 		return false, err
 	}
 	root, err := ours.RootAt(ctx, s.Point.Seq)

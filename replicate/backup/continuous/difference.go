@@ -188,11 +188,11 @@ func (d *Difference) addFork(ctx context.Context, ours, theirs *catalog.Reader) 
 // addRules adds the audit entries and times by which package history tells which side has changed
 // a rule.
 func addRules(ctx context.Context, e *history.BucketRead, ours, theirs *catalog.Reader) error {
-	theirLast, err := lastAudit(ctx, theirs)
+	theirLast, err := LastAudit(ctx, theirs)
 	if err != nil {
 		return err
 	}
-	if e.HasLastAudit, _, err = theirLast.isIn(ctx, ours); err != nil {
+	if e.HasLastAudit, _, err = theirLast.IsIn(ctx, ours); err != nil {
 		return err
 	}
 

@@ -76,7 +76,7 @@ type tip struct {
 // rulesVersion changes whenever the tokens, removals or policy in the bucket do.
 type rulesVersion struct {
 	owner string
-	audit auditFingerprint
+	audit AuditFingerprint
 }
 
 func (t tip) rules() rulesVersion {
@@ -145,7 +145,7 @@ func checkHistory(ctx context.Context, store bucket.Store, c Cluster, s *segment
 	if err != nil {
 		return err
 	}
-	hasAudit, auditKnown, err := s.Audit.isIn(ctx, c.Replica.Catalog.Reader)
+	hasAudit, auditKnown, err := s.Audit.IsIn(ctx, c.Replica.Catalog.Reader)
 	if err != nil {
 		return err
 	}

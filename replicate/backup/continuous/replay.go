@@ -30,13 +30,7 @@ func (r replayer) applyUpTo(ctx context.Context, target *segment) (bad int64, er
 	}
 
 	for first := target.Base.After + 1; first <= target.Number; first += readAhead {
-		count := min(readAhead, target.Number-first+1)
-		segments, errs := make([]*segment, count), make([]error, count)
-		var g sync.WaitGroup
-		for i := range count {
-			g.Go(func() { segments[i], errs[i] = readSegment(ctx, r.store, first+i) })
-		}
-		g.Wait()
+		segments, errs := readSegments(ctx, r.store, first, target.Number)
 
 		var entries []catalog.Entry
 		for i, s := range segments {
@@ -63,4 +57,17 @@ func (r replayer) applyUpTo(ctx context.Context, target *segment) (bad int64, er
 		err = damaged(r.store, segmentName(target.Number), "its entries do not lead to the catalog that the cluster had")
 	}
 	return target.Number, err
+}
+
+// readSegments downloads at most [readAhead] segments, from first up to last.
+func readSegments(ctx context.Context, store bucket.Store, first, last int64) ([]*segment, []error) {
+	count := min(readAhead, last-first+1)
+	segments, errs := make([]*segment, count), make([]error, count)
+
+	var g sync.WaitGroup
+	for i := range count {
+		g.Go(func() { segments[i], errs[i] = readSegment(ctx, store, first+i) })
+	}
+	g.Wait()
+	return segments, errs
 }

@@ -44,7 +44,7 @@ type segment struct {
 	Last    uint64            `json:"last"`
 	LastSum string            `json:"lastSum,omitempty"` // entrySum of the last entry, or "" if unknown
 	Point   *catalog.Point    `json:"point,omitempty"`   // catalog state after the last entry, or nil if unknown
-	Audit   *auditFingerprint `json:"audit,omitempty"`   // newest audit entry in that state, or nil if unknown
+	Audit   *AuditFingerprint `json:"audit,omitempty"`   // newest audit entry in that state, or nil if unknown
 	Base    base              `json:"base"`
 	Weight  int64             `json:"weight"` // the total size of the segments since Base; see minWeight
 

@@ -118,7 +118,7 @@ func (s *shipper) expireForeignErr(ctx context.Context) {
 	}
 
 	// The error can be ignored here, because the catalog logs any damage that it finds.
-	last, _ := lastAudit(ctx, s.w.config.Replica.Catalog.Reader)
+	last, _ := LastAudit(ctx, s.w.config.Replica.Catalog.Reader)
 	if last.Number != s.lastAuditNumber || time.Since(s.tipCheckedAt) >= checkEvery {
 		s.foreignErr = nil
 		s.lastAuditNumber = last.Number
