@@ -31,4 +31,10 @@ func TestBrowserManual(t *testing.T) {
 	eval[bool](b, `document.querySelector('.matches a[href$="#disk"]').click(), true`)
 	arrives("reference#disk")
 	b.shot("manual-reference")
+
+	for query, first := range map[string]string{"diff": "developers#compare-versions", "dependents": "developers#find-dependents"} {
+		b.open(url + "/manual/search?q=" + query)
+		eval[bool](b, `document.querySelector(".matches li a").click(), true`)
+		arrives(first)
+	}
 }

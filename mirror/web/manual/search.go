@@ -36,6 +36,7 @@ var synonyms = map[string]string{
 	"blacklist":    "denylist",
 	"blocklist":    "denylist",
 	"delet":        "remov",
+	"diff":         "compar",
 	"downgrad":     "rollback",
 	"pre-populate": "warm",
 	"prepopulat":   "warm",

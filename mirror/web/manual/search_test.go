@@ -165,6 +165,23 @@ func TestSearchAnswersQuestions(t *testing.T) {
 	}
 }
 
+func TestSearchPutsTheGuideToAPageFirst(t *testing.T) {
+	t.Parallel()
+	for query, want := range map[string]string{
+		"diff":          "developers#compare-versions",
+		"diffs":         "developers#compare-versions",
+		"dependents":    "developers#find-dependents",
+		"clocks differ": "troubleshooting#clocks-differ",
+	} {
+		if hits, _ := search(sections(), query); len(hits) == 0 || hits[0].Link != want {
+			t.Errorf("the first hit for %q is not %s", query, want)
+			for _, h := range hits[:min(len(hits), 3)] {
+				t.Logf("got %s", h.Link)
+			}
+		}
+	}
+}
+
 func TestExcerpt(t *testing.T) {
 	t.Parallel()
 	for _, filler := range []string{"word ", "€"} {

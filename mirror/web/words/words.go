@@ -24,6 +24,19 @@ const (
 // endings turn an English word into another form of itself.
 var endings = []string{"ing", "ion", "ers", "er", "ed", "es", "s", "e"}
 
+// roots only look like another word with an ending: "differ" is no form of "diff".
+var roots = []string{"differ", "header", "offer"}
+
+// rootOf returns the root that word begins with, or "".
+func rootOf(word string) string {
+	for _, root := range roots {
+		if strings.HasPrefix(word, root) {
+			return root
+		}
+	}
+	return ""
+}
+
 // Find yields the offset and fit of each occurrence of term in text.
 func Find(text, term string) iter.Seq2[int, Fit] {
 	return func(yield func(int, Fit) bool) {
@@ -51,6 +64,10 @@ func Best(text, term string) (best Fit) {
 func fitAt(text string, start, end int) Fit {
 	if splitsWord(text, start) {
 		return Fragment
+	}
+
+	if end-start < len(rootOf(text[start:])) {
+		return Start
 	}
 
 	rest := text[end:End(text, end)]
@@ -89,7 +106,10 @@ func Stem(word string) string {
 
 	for _, ending := range endings {
 		stem, ok := strings.CutSuffix(word, ending)
-		if ok && (len(stem) >= minStem || ending == "s" && len(word) == minStem) {
+		if !ok || len(stem) < len(rootOf(word)) {
+			continue
+		}
+		if len(stem) >= minStem || ending == "s" && len(word) == minStem {
 			return stem
 		}
 	}

@@ -23,6 +23,7 @@ func TestBestFit(t *testing.T) {
 func TestStem(t *testing.T) {
 	for word, want := range map[string]string{
 		"revoking": "revok", "eviction": "evict", "keys": "key", "tls": "tls", "--voters": "--voters", "": "",
+		"differs": "differ", "headers": "header",
 	} {
 		if got := Stem(word); got != want {
 			t.Errorf("Stem(%q) = %q, want %q", word, got, want)
