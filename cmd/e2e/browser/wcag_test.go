@@ -114,7 +114,7 @@ func TestBrowserModulePagesAreAccessible(t *testing.T) {
 		"directory":  "/src/example.com/shop@v1.1.0",
 		"source":     "/src/example.com/shop@v1.1.0/cart.go",
 		"formatted":  "/src/example.com/shop@v1.1.0/README.md?view=formatted",
-		"changes":    "/diff/example.com/shop?from=v1.0.0&to=v1.1.0",
+		"changes":    "/diff/example.com/shop?from=v1.0.0&to=latest",
 		"dependents": "/dependents/example.com/hello",
 	} {
 		b.open(p.URL + page)

@@ -47,7 +47,8 @@ type changesHandler struct {
 //	GET  /diff/MODULE?from=VERSION&to=VERSION
 //	POST /diff/MODULE?from=VERSION&to=VERSION   fetches both versions first
 //
-// The parameter "to" defaults to the latest version, and "from" to the stored version before that.
+// A version may be "latest". That is the default of "to", and "from" defaults to the stored version
+// before "to".
 // "page" selects a page of the changed files, "file" selects a single file, and "format=json"
 // returns the summary without the line-by-line diffs.
 //
@@ -70,6 +71,9 @@ func (p *changesHandler) serve(w http.ResponseWriter, r *http.Request) error {
 
 	query := r.URL.Query()
 	target.Version = cmp.Or(query.Get("to"), target.Version)
+	if target.Version == "latest" {
+		target.Version = ""
+	}
 	to, err := p.modules.Find(r, target)
 	if err != nil {
 		return err
@@ -181,6 +185,9 @@ func (p *changesHandler) fetch(w http.ResponseWriter, r *http.Request, from, to 
 // closest earlier version that clients can download, or returns nil if there is none.
 func (p *changesHandler) findFrom(r *http.Request, to *stored.Version, name string,
 	withZip []string) (*stored.Version, error) {
+	if name == "latest" {
+		return p.modules.Find(r, module.Version{Path: to.Module.Path})
+	}
 	if name != "" {
 		if mv := (module.Version{Path: to.Module.Path, Version: name}); !artifact.IsCanonical(mv) {
 			return nil, layout.NotFound("%.100q is not a version of %s", name, mv.Path)
