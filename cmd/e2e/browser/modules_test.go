@@ -188,6 +188,6 @@ var crawled = regexp.MustCompile(`^/(modules|pkg|src|diff|dependents)/[^?@]*/evi
 const intrudersJS = `[
 	...(window.ran ? ["a script ran"] : []),
 	...(document.querySelectorAll("#main").length > 1 ? ["a second #main"] : []),
-	...[...document.querySelectorAll("main :is(script, style, link, meta, iframe, video, object, img, [style]), .prose :is(form, svg), [onload], [onerror]")].map((e) => e.outerHTML),
+	...[...document.querySelectorAll("main :is(script, style, link, meta, iframe, video, object, img:not([src$='/a.svg'][src^='/modules/']), [style]), .prose :is(form, svg), [onload], [onerror]")].map((e) => e.outerHTML),
 	...[...document.links].filter((a) => !["http:", "https:", "mailto:"].includes(a.protocol)).map((a) => a.href),
 ]`

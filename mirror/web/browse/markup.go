@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"go/scanner"
 	"go/token"
+	"html/template"
 	"io"
 	"strings"
 	"unicode"
@@ -113,6 +114,13 @@ func isInvisible(r rune) bool {
 		return false // these joiners are part of normal words and emoji
 	}
 	return unicode.In(r, unicode.Cc, unicode.Cf, unicode.Zl, unicode.Zp) || r == 0xfffe || r == 0xffff
+}
+
+// HighlightGo returns Go source as HTML with syntax highlighting. The source may be incomplete.
+func HighlightGo(src string) template.HTML {
+	var b builder
+	b.code(src)
+	return template.HTML(b.String())
 }
 
 // code writes Go source with syntax highlighting. No HTML element spans a line break.

@@ -3,23 +3,25 @@ package markdown
 import (
 	"cmp"
 	"net/url"
-	"slices"
+	"regexp"
 	"strconv"
 	"strings"
+	"sync"
 	"unicode"
 )
 
-// This file holds the parts of the sanitizer that deal with links, images and link targets.
+// This file holds the parts of the sanitizer that deal with links and their targets.
 
 // writeLinkAttrs writes the attributes of an <a> tag. It omits href if the target is unsafe or
 // unknown.
 func (s *sanitizer) writeLinkAttrs(attrs map[string]string) {
 	if name := cmp.Or(attrs["name"], attrs["id"]); name != "" {
-		s.writeAttr("id", s.newID(slug(name)))
+		s.writeAttr("id", s.newID(anchorName(name)))
 	}
 
-	u, err := url.Parse(strings.TrimSpace(attrs["href"]))
-	if err != nil || *u == (url.URL{}) {
+	href := strings.TrimSpace(attrs["href"])
+	u, err := url.Parse(href)
+	if err != nil || href == "" {
 		return
 	}
 
@@ -47,49 +49,47 @@ func isRemote(u *url.URL) bool {
 	return u.Scheme == "mailto" || (u.Scheme == "http" || u.Scheme == "https") && u.Host != ""
 }
 
-// writeImage writes an <img> tag if this site can serve the image. Any other image is replaced by
-// its description, which links to the image unless it is already inside a link.
-func (s *sanitizer) writeImage(attrs map[string]string) {
-	u, err := url.Parse(strings.TrimSpace(attrs["src"]))
-	if err != nil {
-		u = new(url.URL)
-	}
-
-	if u.Scheme == "" && u.Host == "" && s.Image != nil {
-		if src := s.Image(u); src != "" {
-			s.out = append(s.out, `<img loading="lazy"`...)
-			s.writeAttr("src", src)
-			s.writeAttr("alt", attrs["alt"])
-			s.writeNumericAttrs(attrs, "width", "height")
-			s.out = append(s.out, "/>"...)
-			return
-		}
-	}
-
-	description := cmp.Or(strings.TrimSpace(attrs["alt"]), attrs["title"], "image")
-	label := `<span class="image">` + escape(description) + "</span>"
-	if slices.Contains(s.open, "a") {
-		s.out = append(s.out, label...)
-		return
-	}
-
-	s.out = append(s.out, "<a"...)
-	s.writeLinkAttrs(map[string]string{"href": attrs["src"]})
-	s.out = append(s.out, ">"+label+"</a>"...)
-}
-
 // writeAnchor writes an empty span for an ID that the author assigned, so that links to it keep
 // working.
 func (s *sanitizer) writeAnchor(id string) {
 	if id != "" {
-		s.out = append(s.out, `<span id="`+escape(s.newID(slug(id)))+`"></span>`...)
+		s.out = append(s.out, `<span id="`+escape(s.newID(anchorName(id)))+`"></span>`...)
 	}
+}
+
+// startAnchors returns the targets of "#", "#top" and "#readme". At a git host, these lead to the
+// start of the document, unless the author has used the name.
+func (s *sanitizer) startAnchors() string {
+	if s.IDPrefix == "" {
+		return "" // the document is the whole page, whose start the browser knows
+	}
+
+	anchors := `<span class="start" id="` + escape(s.IDPrefix) + `">`
+	for _, name := range []string{"top", "readme"} {
+		if s.ids[name] == 0 {
+			anchors += `<span id="` + escape(s.IDPrefix+name) + `"></span>`
+		}
+	}
+	return anchors + "</span>"
 }
 
 // Anchor converts a heading's URL fragment, as used on a git host, to the equivalent "#fragment" in
 // the rendered document.
 func Anchor(idPrefix, fragment string) string {
-	return "#" + url.PathEscape(idPrefix+slug(strings.TrimPrefix(fragment, "user-content-")))
+	return "#" + url.PathEscape(idPrefix+anchorName(fragment))
+}
+
+// footnoteID matches the IDs that goldmark gives footnotes and the references to them.
+var footnoteID = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^fn(ref[0-9]*)?:[0-9]+$`)
+})
+
+// anchorName returns the spelling that an ID and the links to it share.
+func anchorName(name string) string {
+	if footnoteID().MatchString(name) {
+		return name // without the colon, "fnref1:1" and "fnref:11" would be the same
+	}
+	return slug(strings.TrimPrefix(name, "user-content-"))
 }
 
 // slug returns the anchor that GitHub gives a heading.

@@ -1,4 +1,5 @@
-// Package markdown renders untrusted GitHub Flavored Markdown as safe HTML.
+// Package markdown renders untrusted GitHub Flavored Markdown as safe HTML. Like GitHub and Gitea, it
+// also knows footnotes, alerts, emoji codes, YAML front matter and pictures for one colour scheme.
 //
 // The output of goldmark includes any raw HTML that the author wrote, so it is never sent as is. It
 // is parsed again, and only allowlisted elements and attributes are kept (see sanitize.go). The
@@ -25,9 +26,12 @@ type Options struct {
 	// Demote lowers each heading by one level, for use in a page that already has an <h1>.
 	Demote bool
 
-	// Link and Image return the URL on this site for a relative reference, or "" if there is none.
-	// A nil function is like one that always returns "".
+	// Link returns the URL for a relative reference, and Image the URL on this site for any
+	// picture. Both return "" if there is none, and may be nil.
 	Link, Image func(ref *url.URL) string
+
+	// HighlightGo returns a block of Go code as safe HTML. If it is nil, code has no colours.
+	HighlightGo func(code string) template.HTML
 }
 
 // Document is the result of rendering a text as HTML.
@@ -51,27 +55,28 @@ const (
 	// the number of lines.
 	maxCells   = 200_000
 	maxLabels  = 10_000  // maximum number of link reference definitions
-	maxNesting = 50      // maximum number of block quotes and lists opened on one line
+	maxNesting = 100     // maximum depth of block quotes, lists, their items and footnotes
 	maxHTML    = 4 << 20 // maximum size of the output, in bytes
 	maxTime    = 2 * time.Second
 )
 
 var markdownParser = sync.OnceValue(func() parser.Parser {
 	return parser.New(parser.WithExtensions(extension.NewLinkifyParser(), extension.NewStrikethroughParser(),
-		extension.NewTaskListItemParser(), extension.NewTableParser()))
+		extension.NewTaskListItemParser(), extension.NewTableParser(), extension.NewFootnoteParser()))
 })
 
 var htmlRenderer = sync.OnceValue(func() html.Renderer {
 	return html.New(html.WithUnsafe(), html.WithExtensions(extension.NewStrikethroughHTMLRenderer(),
 		extension.NewTaskListItemHTMLRenderer(),
+		extension.NewFootnoteHTMLRenderer(extension.WithBacklinkTitle("Back to the text")),
 		extension.NewTableHTMLRenderer(extension.WithTableCellAlignMethod(extension.TableCellAlignAttribute))))
 })
 
 // Render converts Markdown to sanitized HTML. The input should not exceed a few hundred kilobytes.
 func Render(text string, o Options) Document {
-	if !isCostly(text) {
-		if raw, ok := convert(text); ok {
-			return sanitize(raw, o)
+	if raw, ok := convert(text); ok {
+		if d, ok := sanitize(raw, o); ok {
+			return d
 		}
 	}
 
@@ -95,24 +100,11 @@ func isCostly(text string) bool {
 		if strings.TrimSpace(rest) == "" { // could be a table's delimiter row, such as |---|---|
 			columns = max(columns, strings.Count(line, "|"))
 		}
-
-		if isNestedTooDeeply(line) {
-			return true
-		}
 		emphasis += countEmphasis(line)
 	}
 
 	labels := strings.Count(text, "]:")
 	return emphasis > maxEmphasis || lines*columns > maxCells || labels > maxLabels
-}
-
-// isNestedTooDeeply reports whether too many quote and list markers, as in "> - 1. text", precede
-// the text of a line.
-func isNestedTooDeeply(line string) bool {
-	text := strings.TrimLeft(line, " \t>*+-.)0123456789")
-	markers := strings.TrimSuffix(line, text)
-	hasText := len(markers) < len(strings.TrimSpace(line))
-	return hasText && strings.Count(markers, ">")+len(strings.Fields(markers)) > maxNesting
 }
 
 // countEmphasis returns the number of runs of *, _ or ~ in a line.
@@ -130,6 +122,10 @@ func countEmphasis(line string) (runs int) {
 // convert renders text as unsanitized HTML. It returns false if rendering fails, takes too long or
 // produces too much output.
 func convert(text string) (raw string, ok bool) {
+	if isCostly(text) {
+		return "", false
+	}
+
 	defer func() {
 		if recover() != nil { // the text exceeds a limit, or the parser has a bug
 			ok = false
@@ -138,13 +134,14 @@ func convert(text string) (raw string, ok bool) {
 
 	var out limitedBuffer
 	ctx := limitedContext{parser.NewContext(), time.Now().Add(maxTime)}
-	source := []byte(text)
+	table, body := cutFrontMatter(text)
+	source := []byte(body)
 	err := htmlRenderer().Render(&out, source, markdownParser().Parse(source, parser.WithContext(ctx)))
-	return out.buffer.String(), err == nil
+	return table + markAlerts(out.buffer.String()), err == nil
 }
 
-// limitedContext panics after its deadline, to stop the parser. The parser calls its methods for
-// each line and each possible link.
+// limitedContext panics after its deadline or at too deep a nesting, to stop the parser. The parser
+// calls its methods for each line, each new block and each possible link.
 type limitedContext struct {
 	parser.Context
 	deadline time.Time
@@ -163,7 +160,11 @@ func (c limitedContext) Get(key parser.ContextKey) any {
 
 func (c limitedContext) OpenedBlocks() []parser.Block {
 	c.check()
-	return c.Context.OpenedBlocks()
+	blocks := c.Context.OpenedBlocks()
+	if len(blocks) > maxNesting {
+		panic("too deep")
+	}
+	return blocks
 }
 
 func (c limitedContext) IsInLinkLabel() bool {

@@ -70,7 +70,7 @@ const overviewPrefix = "/modules/"
 //	GET  /modules/PATH[@VERSION]               status, README, packages, go.mod and licences
 //	GET  /modules/PATH[@VERSION]?tab=versions  all versions, newest first, with their proofs
 //	GET  /modules/PATH?format=json             the same list; with @VERSION, that version alone
-//	GET  /modules/PATH@VERSION/FILE            a raster image used in the README
+//	GET  /modules/PATH@VERSION/FILE            an image used in the README
 //	POST /modules/PATH                         fetches the posted "version"; PATH may be a package
 func NewOverview(c OverviewConfig) http.Handler {
 	const cacheBytes = 16 << 20

@@ -85,7 +85,7 @@ func TestOverview(t *testing.T) {
 	const at = "example.com/M@v1.2.0"
 	for _, path := range []string{"example.com/M", "example.com/!m", at, "example.com/M@latest"} {
 		s.wants(path, 200, `<h2 id="readme-title">`, `href="/go/src/`+at+`/sub/a.go#L2"`, `href="/go/src/`+at+`/sub"`, "<a>out</a>",
-			`src="/go/modules/`+at+`/logo.png"`, `<span class="image">vector`, `href="/go/modules/example.com/dep@v1.0.0"`,
+			`src="/go/modules/`+at+`/logo.png"`, `src="/go/modules/`+at+`/a.svg"`, `href="/go/modules/example.com/dep@v1.0.0"`,
 			"Permission &lt;is&gt; granted", "!>license.go<", `href="/go/pkg/example.com/M/sub@v1.2.0"`, "Package sub does things.",
 			"2026-11-26", "Verified against", "h1:zipv1.2.0", `href="/go/prove/example.com/!m@v1.2.0"`, "go get "+at)
 	}

@@ -1,14 +1,10 @@
 package pages
 
 import (
-	"net/url"
 	"path"
-	"regexp"
 	"strings"
-	"sync"
 
 	"modmirror/mirror/web/browse"
-	"modmirror/mirror/web/layout"
 	"modmirror/mirror/web/markdown"
 )
 
@@ -52,12 +48,14 @@ func isMarkdown(name string) bool {
 func readDocument(m *browse.Module, name, root string) (*textFile, error) {
 	render := markdown.Plain
 	if isMarkdown(name) {
-		links := readmeLinks{module: m, readme: name, root: root}
+		links := newReadmeLinks(m, name, root)
 		options := markdown.Options{
 			IDPrefix: readmePrefix,
 			Demote:   true,
 			Link:     links.linkURL,
 			Image:    links.imageURL,
+
+			HighlightGo: browse.HighlightGo,
 		}
 		render = func(text string) markdown.Document { return markdown.Render(text, options) }
 	}
@@ -96,70 +94,3 @@ func findReadme(m *browse.Module, dir string) string {
 	}
 	return ""
 }
-
-// readmeLinks resolves the relative links and images of a README to URLs on this site.
-type readmeLinks struct {
-	module *browse.Module
-	readme string // path of the README in the module
-	root   string // the site's URL prefix
-}
-
-// resolve returns the path that u refers to, relative to the module root. It also reports whether
-// the path is inside the module. In a repository with several modules, it may not be.
-func (l readmeLinks) resolve(u *url.URL) (name string, inModule bool) {
-	name = path.Join(path.Dir(l.readme), u.Path)
-	if strings.HasPrefix(u.Path, "/") {
-		name = path.Clean("." + u.Path)
-	}
-	if name == "." {
-		return "", true
-	}
-	return name, name != ".." && !strings.HasPrefix(name, "../")
-}
-
-// linkURL returns the URL of the source page for u, or "" if the module has no such file or
-// directory.
-func (l readmeLinks) linkURL(u *url.URL) string {
-	name, inModule := l.resolve(u)
-	if !inModule {
-		return ""
-	}
-	_, isFile := l.module.Stat(name)
-	if !isFile && len(l.module.Files(name)) == 0 {
-		return ""
-	}
-
-	mv := l.module.Version
-	to := l.root + layout.SourceURL(mv.Path, mv.Version, name)
-	if line := lineAnchor().FindString("#" + u.Fragment); line != "" {
-		return to + line
-	}
-	if isFile && !isMarkdown(name) {
-		return to
-	}
-
-	// The target is a Markdown file, or a directory, whose page shows its README. In both cases a
-	// fragment refers to a heading.
-	if isFile {
-		to += formattedView
-	}
-	if u.Fragment != "" {
-		to += markdown.Anchor(readmePrefix, u.Fragment)
-	}
-	return to
-}
-
-// imageURL returns the URL at which this site serves the image u, or "" if it cannot serve it.
-func (l readmeLinks) imageURL(u *url.URL) string {
-	name, _ := l.resolve(u)
-	if _, _, ok := findImage(l.module, name); !ok {
-		return ""
-	}
-	mv := l.module.Version
-	return l.root + layout.ModuleURL(mv.Path, mv.Version+"/"+name)
-}
-
-// lineAnchor matches a URL fragment that refers to a line, such as "#L12".
-var lineAnchor = sync.OnceValue(func() *regexp.Regexp {
-	return regexp.MustCompile(`^#L[0-9]+`)
-})

@@ -28,6 +28,7 @@ type sourcePage struct {
 	File   browse.File
 	Source *browse.Source // nil for a directory
 	RawURL string
+	Image  string // the URL of the file as a picture, if it is one
 }
 
 // IsMarkdown reports whether the file is Markdown, and so can be shown formatted.
@@ -88,6 +89,7 @@ func (p *codeHandler) serveSource(w http.ResponseWriter, r *http.Request) error 
 		parent, _ := path.Split(name)
 		dir = strings.TrimSuffix(parent, "/")
 		page.RawURL = "/raw/" + strings.TrimPrefix(layout.SourceURL(mv.Path, mv.Version, name), "/src/")
+		page.Image = imageURL(zip.Module, name, layout.AddressOf(r).Root)
 		err = page.loadFile(zip, file, pageNumber)
 	} else {
 		err = page.loadDirectory(zip, mv, pageNumber)
