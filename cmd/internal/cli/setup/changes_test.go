@@ -22,7 +22,7 @@ func TestInstallListsEachChangedFile(t *testing.T) {
 
 	start := a.Start
 	a.Start = func(context.Context) error { return os.ErrDeadlineExceeded }
-	done, err := a.Install(t.Context(), dir, a.host)
+	done, err := a.Install(t.Context(), dir, Options{Node: a.host})
 	if err == nil || done == nil || done.Started {
 		t.Fatalf("Install = %+v, %v; want a result and an error", done, err)
 	}
@@ -46,10 +46,10 @@ func TestReplacingAFileOfARunningNode(t *testing.T) {
 		advice    string
 		needsStop bool
 	}{
-		"git-token":     {"run: install -m 640", false},
-		"tls.key":       {"run: install -m 640", false},
-		"bucket-ca":     {"systemctl stop", true},
-		settingsName:    {"modmirror reload", true},
+		"git-token":     {"add --replace", false},
+		"tls.key":       {"add --replace", false},
+		"bucket-ca":     {"add --replace", true},
+		settingsName:    {"add --replace", true},
 		"cluster-token": {"#change-the-cluster-token", true},
 		keyName:         {"#move-to-a-second-key", true},
 	} {

@@ -41,14 +41,15 @@ type directory struct {
 	policy    *policy.Policy    // nil if the operator has deleted policy.yaml
 	clusterID string            // cluster id, or empty until the first machine is installed
 	timers    []string          // names of the systemd timers among the files
+	warnings  []string          // besides those of config
 
 	// During an installation, addresses are appended to config.Cluster.Join. These two indexes
 	// record where each address came from:
 	//
-	//	Join[:joinFileEnd]               the settings file in the setup directory
-	//	Join[joinFileEnd:joinFlagStart]  this machine, and the settings already installed on it
-	//	Join[joinFlagStart:]             the --join flag
-	joinFileEnd, joinFlagStart int
+	//	Join[:joinFileEnd]                  the settings file in the setup directory
+	//	Join[joinFileEnd:joinConfirmedEnd]  this machine, and the settings already installed on it
+	//	Join[joinConfirmedEnd:]             see dropUnconfirmed
+	joinFileEnd, joinConfirmedEnd int
 }
 
 func readDirectory(dir string) (*directory, error) {
@@ -102,7 +103,7 @@ func (d *directory) checkDataDir() error {
 	if d.clusterID == "" {
 		return err
 	}
-	d.config.warnings = append(d.config.warnings, err.Error())
+	d.warnings = append(d.warnings, err.Error())
 	return nil
 }
 

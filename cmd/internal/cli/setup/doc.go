@@ -31,7 +31,11 @@
 //
 // # Promises
 //
-// Neither Write nor Install replaces a file, except an unedited modmirror.yaml from the system
-// package. In an existing settings file, Install changes only "join". Write creates the whole
-// directory or nothing. Install checks everything first, and can be repeated after an interruption.
+// Write creates the whole directory or nothing, and replaces no file. Install checks everything
+// first, and can be repeated after an interruption.
+//
+// Without [Options.Replace], Install overwrites no setting and no secret, except those of an unedited
+// modmirror.yaml from the system package. Even with it, the machine keeps its own settings, its
+// cluster token, its signing keys, and a certificate that expires later. If the node refuses the
+// new files, the old ones are put back.
 package setup

@@ -12,7 +12,6 @@ import (
 
 	"modmirror/cmd/internal/config"
 	"modmirror/mirror/base/disk"
-	"modmirror/mirror/base/printable"
 )
 
 // names returns the names of the files to install, in order. The settings file comes last, so that
@@ -32,61 +31,6 @@ func (m *Machine) path(name string) string {
 	return filepath.Join(m.Etc, name)
 }
 
-// missingFiles returns the files from the setup directory that are not installed yet. It fails if
-// installing one would overwrite a file that the operator has created or edited.
-func (m *Machine) missingFiles(d *directory) (missing []string, err error) {
-	var conflicts []error
-	for _, name := range d.names() {
-		file := m.path(name)
-		info, err := os.Lstat(file)
-		if errors.Is(err, fs.ErrNotExist) {
-			missing = append(missing, name)
-			continue
-		} else if err != nil {
-			return nil, err
-		}
-
-		contents, err := readText(file)
-		isText := err == nil && info.Mode().IsRegular()
-		isSettings := isText && name == settingsName
-		switch {
-		case isText && contents == d.files[name]:
-			continue
-		case isSettings && d.onlyAddsMachines(contents):
-			continue // installJoin adds the new machines to this file later
-		case isSettings && contents == m.Template:
-			missing = append(missing, name)
-		default:
-			conflicts = append(conflicts, fmt.Errorf("%s exists and differs from %s, so nothing was changed. "+
-				"If the machine's file is right, make the same change in the directory. %s",
-				file, d.file(name), m.howToReplace(d, name)))
-		}
-	}
-	return missing, errors.Join(conflicts...)
-}
-
-// howToReplace tells the operator how to make the machine use the setup directory's version of a
-// file. Install cannot know which version is right: certbot, for one, renews only the machine's.
-func (m *Machine) howToReplace(d *directory, name string) string {
-	const withRestart = "run systemctl stop modmirror, move the file away, and run this command again"
-
-	switch {
-	case name == config.TokenName:
-		return "Nodes with different tokens refuse each other: see docs/cluster.md#change-the-cluster-token"
-	case slices.Contains(d.keys, name):
-		return "Clients depend on this key, so a new key needs another file and name: " +
-			"see docs/checksum-database.md#move-to-a-second-key"
-	case name == settingsName:
-		return "Otherwise make the change in the machine's file, and run modmirror reload. Or " + withRestart
-	case isUnit(name):
-		return "To replace it, move it away and run this command again"
-	case d.isReadAgain(name):
-		return fmt.Sprintf("To replace it without a restart, run: install -m 640 -g %s %s %s",
-			config.Service, printable.Shell(d.file(name)), printable.Shell(m.path(name)))
-	}
-	return "To replace it, " + withRestart
-}
-
 // isReadAgain reports whether a running node notices by itself that the named file has changed, as
 // it does for certificates and credentials.
 func (d *directory) isReadAgain(name string) bool {
@@ -95,62 +39,114 @@ func (d *directory) isReadAgain(name string) bool {
 	return slices.Contains(d.config.Files(), file) && !isReadOnce
 }
 
-// writeFiles installs the missing files, and sets the owner and mode of new and existing ones. New
-// files are all written to a temporary directory before any is moved into place, so a full disk
-// does not leave a partial installation.
-func (m *Machine) writeFiles(d *directory, missing []string) error {
-	tempDir, err := os.MkdirTemp(m.Etc, ".install-")
-	if err != nil {
-		return err
-	}
-	defer os.RemoveAll(tempDir)
+// file is a file to install.
+type file struct {
+	name string // as in the setup directory
+	text string
+}
 
-	tempPath := func(name string) string { return filepath.Join(tempDir, fmt.Sprint(slices.Index(missing, name))) }
-	for _, name := range d.names() {
-		file := m.path(name)
-		if slices.Contains(missing, name) {
-			file = tempPath(name)
-			if err := errors.Join(os.WriteFile(file, []byte(d.files[name]), 0o600), disk.SyncFile(file)); err != nil {
-				return err
+// written is a set of files that have been put into /etc/modmirror, and can be taken back.
+type written struct {
+	tempDir string   // has the file that paths[i] has replaced, if any, as oldFile(i)
+	paths   []string // in the order of their installation
+}
+
+func (w *written) oldFile(i int) string { return filepath.Join(w.tempDir, fmt.Sprint("old-", i)) }
+
+// writeFiles installs either all of the files or none. They are all written to a temporary
+// directory before any is moved into place, so a full disk does not leave a partial installation.
+// The caller must call discard on the result.
+func (m *Machine) writeFiles(files []file) (_ *written, err error) {
+	w := &written{}
+	if w.tempDir, err = os.MkdirTemp(m.Etc, ".install-"); err != nil {
+		return nil, err
+	}
+	defer func() {
+		if err != nil {
+			err = errors.Join(err, w.undo())
+			w.discard()
+		}
+	}()
+
+	newFile := func(i int) string { return filepath.Join(w.tempDir, fmt.Sprint("new-", i)) }
+	for i, f := range files {
+		if err := os.WriteFile(newFile(i), []byte(f.text), 0o600); err != nil {
+			return nil, err
+		}
+		if err := errors.Join(m.setOwner(newFile(i), f.name), disk.SyncFile(newFile(i))); err != nil {
+			return nil, err
+		}
+	}
+
+	for i, f := range files {
+		target := m.path(f.name)
+		if path.Dir(f.name) == keyDir {
+			dir := filepath.Dir(target)
+			if err := errors.Join(os.MkdirAll(dir, 0o700), m.setOwner(dir, keyDir)); err != nil {
+				return nil, err
 			}
 		}
-		if err := m.setOwner(file, name); err != nil {
-			return err
+
+		if err := os.Link(target, w.oldFile(i)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return nil, err
+		}
+		if err := os.Rename(newFile(i), target); err != nil {
+			return nil, err
+		}
+		w.paths = append(w.paths, target)
+		if err := disk.SyncDir(filepath.Dir(target)); err != nil {
+			return nil, err
 		}
 	}
+	return w, nil
+}
 
-	if len(d.keys) > 0 {
-		dir := filepath.Join(m.Etc, keyDir)
-		if err := errors.Join(os.MkdirAll(dir, 0o700), m.setOwner(dir, keyDir)); err != nil {
-			return err
+// undo puts the replaced files back, and deletes the new ones.
+func (w *written) undo() error {
+	var errs []error
+	for i, target := range slices.Backward(w.paths) {
+		err := os.Rename(w.oldFile(i), target)
+		if errors.Is(err, fs.ErrNotExist) {
+			err = os.Remove(target)
 		}
+		errs = append(errs, err, disk.SyncDir(filepath.Dir(target)))
 	}
+	return errors.Join(errs...)
+}
 
-	for _, name := range missing {
-		installErr := m.installFile(d, name, tempPath(name))
-		syncErr := disk.SyncDir(filepath.Dir(m.path(name)))
-		if err := errors.Join(installErr, syncErr); err != nil {
+// discard deletes the replaced files.
+func (w *written) discard() {
+	_ = os.RemoveAll(w.tempDir) // only root can read what remains
+}
+
+// writeUnits installs systemd units. Their directory may be on another file system than
+// /etc/modmirror, so writeFiles cannot.
+func (m *Machine) writeUnits(units []file) error {
+	for _, unit := range units {
+		target := m.path(unit.name)
+		if err := errors.Join(disk.Replace(target, []byte(unit.text)), m.setOwner(target, unit.name)); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// installFile puts the named file at its final path, given a temporary copy in tempFile. The caller
-// must fsync the destination directory.
-func (m *Machine) installFile(d *directory, name, tempFile string) error {
-	file := m.path(name)
-	switch {
-	case name == settingsName:
-		return os.Rename(tempFile, file)
-	case isUnit(name):
-		// Write unit files directly. A hard link could fail, because the unit directory may be on
-		// another file system.
-		return errors.Join(disk.Replace(file, []byte(d.files[name])), m.setOwner(file, name))
-	default:
-		// Unlike a rename, a hard link cannot overwrite a file that was created in the meantime.
-		return os.Link(tempFile, file)
+// setOwners sets the owner and mode of the directory's files that the machine already has.
+func (m *Machine) setOwners(d *directory) error {
+	names := d.names()
+	if len(d.keys) > 0 {
+		names = append(names, keyDir)
 	}
+
+	for _, name := range names {
+		if _, err := os.Stat(m.path(name)); errors.Is(err, fs.ErrNotExist) {
+			continue
+		}
+		if err := m.setOwner(m.path(name), name); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // setOwner sets the owner and mode of file, regardless of the umask. Both are chosen according to

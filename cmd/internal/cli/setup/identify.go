@@ -12,59 +12,68 @@ import (
 	"modmirror/replicate/peer"
 )
 
-// identify returns the internal addresses of this machine and of the other nodes. It also adds
-// these addresses and this node's name to the settings in d, and sets result.Node and
-// result.Others. See [Machine.Install] for host and members.
-func (m *Machine) identify(ctx context.Context, d *directory, host string, members []string,
-	result *Installed) (self string, others []string, err error) {
-	// The error can be ignored here, because missingFiles reports any problem with this file.
-	text, _ := readText(m.path(settingsName))
-	installed, _ := parseSettings(settingsName, text)
+// identity is the place of this machine in its cluster.
+type identity struct {
+	name    string
+	address string   // of the internal port
+	others  []string // the addresses of the other machines
+}
 
-	self, err = d.findAddress(ctx, host)
+// identify finds this machine among those of d, and adds the machines that d lacks to its "join"
+// list in memory.
+func (m *Machine) identify(ctx context.Context, d *directory, installed installedSettings,
+	opts Options) (self identity, err error) {
+	advertised := installed.values.plain("advertise")
+	self.address, err = d.findAddress(ctx, opts.Node, advertised)
 	if err != nil {
-		return "", nil, err
+		return self, err
 	}
-	d.addMachines(self)
-	// If this node was installed before, keep the addresses in its installed "join" list. The setup
-	// directory may be an outdated copy that lacks some of them.
-	if installed.Cluster.Advertise == self {
-		d.addMachines(installed.Cluster.Join...)
+	if advertised != "" && !strings.EqualFold(advertised, self.address) {
+		return self, fmt.Errorf("this machine is installed as %s, not as %s, so nothing was changed. Correct --node. "+
+			"Or, to change its address, delete advertise from %s, and add --replace",
+			advertised, self.address, m.path(settingsName))
 	}
 
-	// Remember where in the list the addresses from the --join flag begin.
-	d.joinFlagStart = len(d.config.Cluster.Join)
-	for _, member := range members {
+	d.addMachines(self.address)
+	d.joinConfirmedEnd = len(d.config.Cluster.Join)
+	// The setup directory may be an outdated copy that lacks some machines.
+	if advertised != "" {
+		d.addMachines(installed.join...)
+	}
+	if !opts.Replace {
+		d.joinConfirmedEnd = len(d.config.Cluster.Join)
+	}
+
+	for _, member := range opts.Join {
 		address, err := d.addressOf(member)
 		if err != nil {
-			return "", nil, config.Errorf("--join: %v", err)
+			return self, config.Errorf("--join: %v", err)
 		}
 		d.addMachines(address)
 	}
 
-	others = slices.DeleteFunc(slices.Clone(d.config.Cluster.Join), func(s string) bool { return s == self })
-	for _, other := range others {
-		result.Others = append(result.Others, hostOf(other))
-	}
-
-	result.Node = nodeName(self, others)
+	self.others = slices.DeleteFunc(slices.Clone(d.config.Cluster.Join), func(s string) bool { return s == self.address })
+	self.name = nodeName(self.address, self.others)
 	// Keep the name of an installed node. nodeName would choose a different one after a machine
 	// with a similar host name has joined.
-	if installed.Cluster.Advertise == self {
-		result.Node = cmp.Or(installed.Cluster.NodeName, result.Node)
+	if advertised != "" {
+		self.name = cmp.Or(installed.values.plain("node-id"), self.name)
 	}
-	d.files[settingsName] += fmt.Sprintf("\n# This machine, from \"modmirror install\".\nnode-id: %q\nadvertise: %q\n",
-		result.Node, self)
-	_, err = parseSettings(d.file(settingsName), d.files[settingsName])
-	return self, others, err
+	return self, nil
 }
 
-// findAddress returns the address of this machine's internal port.
-func (d *directory) findAddress(ctx context.Context, host string) (string, error) {
+// findAddress returns the address of this machine's internal port. advertised is the address with
+// which the machine was installed, if any. The setup directory may lack it.
+func (d *directory) findAddress(ctx context.Context, host, advertised string) (string, error) {
 	c := d.config.Cluster
 	if host == "" {
-		address, err := peer.AddressOf(ctx, c.PeerAddress(), c.Join)
-		if err != nil || !slices.Contains(c.Join, address) {
+		candidates := c.Join
+		if advertised != "" && !slices.Contains(candidates, advertised) {
+			candidates = append([]string{advertised}, candidates...)
+		}
+
+		address, err := peer.AddressOf(ctx, c.PeerAddress(), candidates)
+		if err != nil || !slices.Contains(candidates, address) {
 			return "", config.Errorf("none of %s has an address of this machine: "+
 				"give the name at which the other nodes reach it, with --node HOST", strings.Join(c.Join, ", "))
 		}

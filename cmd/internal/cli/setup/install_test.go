@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/config"
 	"modmirror/cmd/internal/config/runfile"
 	"modmirror/replicate"
@@ -28,17 +29,26 @@ type fakeMachine struct {
 	host    string
 	running bool
 	cluster Cluster // as its node reports it
+
+	opts    Options      // for the next installations; Node is always host
+	reloads []string     // the settings file at each reload
+	answer  api.Reloaded // to a reload
 }
 
 // newMachine returns host.example.com, which reaches the running ones of peers.
 func newMachine(t *testing.T, host string, peers ...*fakeMachine) *fakeMachine {
 	m := &fakeMachine{t: t, host: host + ".example.com"}
-	m.Machine = Machine{Etc: t.TempDir(), DataDir: t.TempDir(),
+	m.Machine = Machine{Etc: t.TempDir(), Units: t.TempDir(), DataDir: t.TempDir(),
 		Account:  &config.Account{User: runfile.User{UID: os.Geteuid(), GID: os.Getegid()}},
 		Template: "listen: :3000\n", Actor: "operator",
 		IsRunning:    func(context.Context) bool { return m.running },
 		Start:        func(context.Context) error { m.running = true; return nil },
 		QueryCluster: func(context.Context) (Cluster, error) { return m.cluster, nil },
+		StartTimers:  func(context.Context, []string) error { return nil },
+		Reload: func(context.Context) (api.Reloaded, error) {
+			m.reloads = append(m.reloads, tree(t, m.Etc)[settingsName])
+			return m.answer, nil
+		},
 		IsPortOpen: func(_ context.Context, address string) (ok bool) {
 			for _, p := range peers {
 				ok = ok || p.running && address == p.host+":3001"
@@ -52,24 +62,28 @@ func newMachine(t *testing.T, host string, peers ...*fakeMachine) *fakeMachine {
 
 func (m *fakeMachine) install(dir string) *Installed {
 	m.t.Helper()
-	done, err := m.Install(m.t.Context(), dir, m.host)
+	m.opts.Node = m.host
+	done, err := m.Install(m.t.Context(), dir, m.opts)
 	if err != nil || !m.running {
 		m.t.Fatalf("install on %s: %v; running: %v", m.host, err, m.running)
 	}
 	return done
 }
 
-// refuses checks that an installation fails, and changes nothing.
-func (m *fakeMachine) refuses(dir, want string) {
+// refuses checks that an installation fails, and changes nothing. It returns the error's text.
+func (m *fakeMachine) refuses(dir, want string) string {
 	m.t.Helper()
 	etc, data, setup, running := tree(m.t, m.Etc), tree(m.t, m.DataDir), tree(m.t, dir), m.running
-	if _, err := m.Install(m.t.Context(), dir, m.host); err == nil || !strings.Contains(err.Error(), want) {
-		m.t.Errorf("install on %s: %v, want an error with %q", m.host, err, want)
+	m.opts.Node = m.host
+	_, err := m.Install(m.t.Context(), dir, m.opts)
+	if err == nil || !strings.Contains(err.Error(), want) {
+		m.t.Fatalf("install on %s: %v, want an error with %q", m.host, err, want)
 	}
 	if !maps.Equal(etc, tree(m.t, m.Etc)) || !maps.Equal(data, tree(m.t, m.DataDir)) ||
 		!maps.Equal(setup, tree(m.t, dir)) || m.running != running {
 		m.t.Errorf("the refusal %q has changed %s", want, m.host)
 	}
+	return err.Error()
 }
 
 // open runs f on the node alone.
@@ -155,7 +169,7 @@ func TestKeyStaysWithItsCluster(t *testing.T) {
 	if err := os.Remove(filepath.Join(withoutID, clusterIDName)); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := second.Install(t.Context(), withoutID, second.host); err == nil || len(tree(t, second.Etc)) > 0 {
+	if _, err := second.Install(t.Context(), withoutID, Options{Node: second.host}); err == nil || len(tree(t, second.Etc)) > 0 {
 		t.Errorf("a second cluster has got the key of the first: %v", err)
 	}
 
@@ -207,7 +221,7 @@ func TestInstallAfterInterruption(t *testing.T) {
 	a := newMachine(t, "a")
 	etc := a.Etc
 	a.Etc = filepath.Join(etc, "unwritable")
-	if _, err := a.Install(t.Context(), dir, a.host); err == nil || a.running {
+	if _, err := a.Install(t.Context(), dir, Options{Node: a.host}); err == nil || a.running {
 		t.Fatalf("without a place for the files: %v", err)
 	}
 	// The process may also end between the key and the id.
@@ -227,7 +241,7 @@ func TestFailedFirstStartNamesTheNextSteps(t *testing.T) {
 	dir, a := newSetup(t, answers(t, production)), newMachine(t, "a")
 	start := a.Start
 	a.Start = func(context.Context) error { return os.ErrDeadlineExceeded }
-	if _, err := a.Install(t.Context(), dir, a.host); err == nil || !strings.Contains(err.Error(), "now belongs to it") {
+	if _, err := a.Install(t.Context(), dir, Options{Node: a.host}); err == nil || !strings.Contains(err.Error(), "now belongs to it") {
 		t.Errorf("Install = %v, want an error that says to keep the directory", err)
 	}
 	a.Start = start

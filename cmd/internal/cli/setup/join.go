@@ -6,8 +6,6 @@ import (
 	"slices"
 	"strings"
 
-	"go.yaml.in/yaml/v3"
-
 	"modmirror/mirror/base/disk"
 )
 
@@ -15,43 +13,13 @@ import (
 // machine that it learns about to that list, so that any machine, even the first, can be replaced
 // later.
 
-// withJoin replaces the "join" list in the text of a settings file, preserving all other settings
-// and their comments. If there is no top-level "join" key, it returns the text unchanged.
+// withJoin replaces the "join" list in the text of a settings file.
 func withJoin(text string, addresses []string) string {
-	var doc yaml.Node
-	if yaml.Unmarshal([]byte(text), &doc) != nil || len(doc.Content) == 0 {
-		return text
-	}
-
-	lines := slices.Collect(strings.Lines(text))
-	top := doc.Content[0].Content // keys and values, alternating
-	joinKey := slices.IndexFunc(top, func(n *yaml.Node) bool { return n.Value == "join" && n.Column == 1 })
-	// YAML recognizes line breaks other than \n, so its line numbers can exceed len(lines).
-	if joinKey < 0 || top[len(top)-1].Line > len(lines) {
-		return text
-	}
-
-	// Find the line where the "join" list ends. Any comments after it belong to the next setting
-	// and must be kept.
-	end := len(lines)
-	if nextKey := joinKey + 2; nextKey < len(top) {
-		end = top[nextKey].Line - 1
-	}
-	for end > top[joinKey].Line && isBlank(lines[end-1]) {
-		end--
-	}
-
 	list := "join:\n"
 	for _, address := range addresses {
 		list += "  - " + address + "\n"
 	}
-	return strings.Join(slices.Replace(lines, top[joinKey].Line-1, end, list), "")
-}
-
-// isBlank reports whether a line of YAML is empty or contains only a comment.
-func isBlank(line string) bool {
-	line = strings.TrimSpace(line)
-	return line == "" || line[0] == '#'
+	return withSetting(text, "join", list)
 }
 
 // addMachines appends the addresses to the in-memory "join" list, skipping duplicates and invalid
@@ -65,17 +33,14 @@ func (d *directory) addMachines(addresses ...string) {
 		}
 
 		*join = append(*join, address)
-		d.files[settingsName] = withJoin(d.files[settingsName], *join)
 	}
 }
 
-// dropUnconfirmed removes the addresses that came only from the --join flag, since they may contain
-// typos.
+// dropUnconfirmed removes the addresses that stay only if the cluster has such a member: those of
+// the --join flag, which may contain typos, and with --replace those that only the machine lists.
 func (d *directory) dropUnconfirmed() {
-	if join := &d.config.Cluster.Join; len(*join) > d.joinFlagStart {
-		*join = (*join)[:d.joinFlagStart]
-		d.files[settingsName] = withJoin(d.files[settingsName], *join)
-	}
+	join := &d.config.Cluster.Join
+	*join = (*join)[:d.joinConfirmedEnd]
 }
 
 // addedHosts returns the hosts that this run of "modmirror install" has added to the "join"
@@ -87,24 +52,28 @@ func (d *directory) addedHosts() (hosts []string) {
 	return hosts
 }
 
-// onlyAddsMachines reports whether the new settings differ from the installed ones only by
-// additional entries in "join".
-func (d *directory) onlyAddsMachines(installed string) bool {
-	c, err := parseSettings(settingsName, installed)
-	isDropped := func(address string) bool { return !slices.Contains(d.config.Cluster.Join, address) }
-
-	return err == nil && !slices.ContainsFunc(c.Cluster.Join, isDropped) &&
-		withJoin(installed, nil) == withJoin(d.files[settingsName], nil)
-}
-
-// installJoin rewrites the installed settings file if its "join" list is out of date. The caller
-// must have checked that nothing else differs.
+// installJoin updates "join" in the installed settings file, if that lists other machines.
 func (m *Machine) installJoin(d *directory) error {
-	contents, err := readText(m.path(settingsName))
-	if err != nil || contents == d.files[settingsName] {
+	text, err := readText(m.path(settingsName))
+	if err != nil {
 		return err
 	}
-	return m.writeFiles(d, []string{settingsName})
+	installed, err := parseSettings(m.path(settingsName), text)
+	if err != nil {
+		return err
+	}
+
+	join := d.config.Cluster.Join
+	if slices.Equal(slices.Sorted(slices.Values(installed.Cluster.Join)), slices.Sorted(slices.Values(join))) {
+		return nil
+	}
+
+	written, err := m.writeFiles([]file{{settingsName, withJoin(text, join)}})
+	if err != nil {
+		return err
+	}
+	written.discard()
+	return nil
 }
 
 // saveJoin writes the in-memory "join" list back to the settings file in the setup directory, if

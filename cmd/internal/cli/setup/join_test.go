@@ -48,7 +48,7 @@ func TestReplaceTheFirstMachineAfterGrowing(t *testing.T) {
 	m := newMachine(t, "go.eu", second)
 	m.refuses(stale, "--join HOST")
 	m.cluster.Addresses = both
-	_, err := m.Install(t.Context(), copyOf(t, stale), m.host, "mistyped", second.host)
+	_, err := m.Install(t.Context(), copyOf(t, stale), Options{Node: m.host, Join: []string{"mistyped", second.host}})
 	if err != nil || !slices.Equal(joinIn(t, m.Etc), both) {
 		t.Errorf("with --join: %v", err)
 	}

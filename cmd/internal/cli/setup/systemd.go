@@ -47,6 +47,7 @@ func ThisMachine(template, actor string) (*Machine, error) {
 		StartTimers:  startTimers,
 		IsPortOpen:   isPortOpen,
 		QueryCluster: queryCluster,
+		Reload:       reloadNode,
 	}
 
 	_, etcErr := os.Stat(m.Etc)
@@ -72,7 +73,7 @@ func startService(ctx context.Context) error {
 	if err == nil {
 		return nil
 	}
-	return fmt.Errorf("the files are installed, but %w\nIts log (journalctl -u modmirror) ends with:\n%s", err, logTail(ctx))
+	return fmt.Errorf("%w\nIts log (journalctl -u modmirror) ends with:\n%s", err, logTail(ctx))
 }
 
 // logTail returns the last lines of the service's log, or the reason why it cannot.
@@ -129,6 +130,20 @@ func startTimers(ctx context.Context, names []string) error {
 		return fmt.Errorf("the node runs, but its backup does not: %s (%v)", strings.TrimSpace(string(out)), err)
 	}
 	return nil
+}
+
+// reloadNode makes the local node read its settings again. It waits for a node that is starting.
+func reloadNode(ctx context.Context) (api.Reloaded, error) {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+
+	retryUntil := time.Now().Add(15 * time.Second)
+	for {
+		r, err := api.Reload.Call(ctx, &client.Client{DataDir: config.SystemUnit.DataDir}, api.None{})
+		if err == nil || time.Now().After(retryUntil) || !task.Sleep(ctx, 500*time.Millisecond) {
+			return r, err
+		}
+	}
 }
 
 // queryCluster queries the local node for the cluster's members and policy. It retries long enough

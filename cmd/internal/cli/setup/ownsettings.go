@@ -1,0 +1,80 @@
+package setup
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+
+	"modmirror/cmd/internal/config"
+)
+
+// An installed settings file has the text of the setup directory, and then the machine's own
+// settings, which every installation keeps:
+//
+//	# This machine, from "modmirror install".
+//	node-id: "a"
+//	advertise: "a.example.com:3001"
+//	zone: "dc1"
+//	leader-priority: 10
+
+const ownHeading = "\n# This machine, from \"modmirror install\".\n"
+
+// installedSettings is the settings file on the machine. It may be missing or invalid.
+type installedSettings struct {
+	values  settingValues // of the whole file; if that is no YAML, only of own
+	own     string        // the text below ownHeading
+	join    []string
+	isValid bool
+}
+
+func (m *Machine) readSettings() (s installedSettings) {
+	text, _ := readText(m.path(settingsName)) // plan reports a file that it cannot read
+	if _, own, ok := strings.CutLast(text, ownHeading); ok {
+		s.own = own
+	}
+
+	s.values = valuesOf(text)
+	if len(s.values) == 0 {
+		s.values = valuesOf(s.own)
+	}
+
+	c, err := parseSettings(settingsName, text)
+	s.join, s.isValid = c.Cluster.Join, err == nil
+	return s
+}
+
+// ownSettings returns the lines below ownHeading that the machine is to have.
+//
+// A key that the setup directory sets is not the machine's own. If the two values differ, neither
+// wins: a machine that silently ignored a new "private" list would leak the names in it.
+func (m *Machine) ownSettings(d *directory, installed installedSettings, self identity, zone string) (string, error) {
+	shared := valuesOf(d.files[settingsName])
+	if zone != "" && shared["zone"] != nil && zone != shared.plain("zone") {
+		return "", config.Errorf("--zone: %s gives all machines the zone %s; remove it there",
+			d.file(settingsName), shared.plain("zone"))
+	}
+
+	rest := withSetting(withSetting(installed.own, "node-id", ""), "advertise", "")
+	if zone != "" || shared["zone"] == nil {
+		rest = withSetting(rest, "zone", "")
+	}
+
+	own := valuesOf(rest)
+	for _, key := range own.keys() {
+		if shared[key] == nil {
+			continue
+		}
+		if !isSameValue(own[key], shared[key]) {
+			return "", fmt.Errorf("%s sets %s, and this machine has another value of its own, so nothing was changed. "+
+				"Delete it from the directory, or from the end of %s", d.file(settingsName), key, m.path(settingsName))
+		}
+		rest = withSetting(rest, key, "")
+	}
+
+	text := fmt.Sprintf("node-id: %q\nadvertise: %q\n", self.name, self.address)
+	// A zone describes the machine wherever the operator has written it, also above ownHeading.
+	if zone = cmp.Or(zone, installed.values.plain("zone")); zone != "" && shared["zone"] == nil {
+		text += fmt.Sprintf("zone: %q\n", zone)
+	}
+	return text + rest, nil
+}
