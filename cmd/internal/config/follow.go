@@ -1,10 +1,13 @@
 package config
 
 import (
+	"strings"
+
 	"github.com/spf13/pflag"
 
 	"modmirror/mirror/fetch"
 	"modmirror/mirror/remote/feed"
+	"modmirror/mirror/upstream"
 )
 
 // Follow holds the settings for continuously copying the modules of another mirror.
@@ -39,4 +42,26 @@ func (c *Follow) validate(offline, noUpstream bool) error {
 		return Errorf("--follow-limit: at least 64KiB, because the other mirror disconnects slower clients")
 	}
 	return nil
+}
+
+// IsFirstIn reports whether the followed mirror is the first entry of an upstream list.
+func (c *Follow) IsFirstIn(list *upstream.List, network upstream.Config) bool {
+	if c.URL == "" || list == nil {
+		return false
+	}
+
+	followed, err := upstream.NewEndpoint(c.URL, network)
+	if err != nil {
+		return false // the node reports it when it opens that mirror
+	}
+	defer followed.Close()
+
+	entries := list.Entries()
+	return len(entries) > 0 && strings.EqualFold(entries[0].Below("").String(), followed.String())
+}
+
+// IsOnlyUpstream reports whether the followed mirror is the only entry of an upstream list. Such a
+// follower contacts no checksum database itself, because it does not know which names are private.
+func (c *Follow) IsOnlyUpstream(list *upstream.List, network upstream.Config) bool {
+	return c.IsFirstIn(list, network) && len(list.Entries()) == 1
 }

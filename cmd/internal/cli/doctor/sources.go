@@ -3,6 +3,7 @@ package doctor
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
@@ -15,6 +16,8 @@ import (
 	"golang.org/x/mod/sumdb/note"
 	"golang.org/x/mod/sumdb/tlog"
 
+	"modmirror/cmd/internal/api"
+	"modmirror/cmd/internal/client"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth/private"
 	"modmirror/mirror/base/egress"
@@ -124,8 +127,14 @@ func (c *checker) checkFollowedMirror(ctx context.Context) {
 
 // checkDatabase checks that a checksum database serves a signed tree head. Like the node, it uses
 // spec.URL if that is set. Otherwise it tries each upstream proxy before contacting the database
-// directly.
+// directly, except that a follower may ask only the mirror that it follows.
 func (c *checker) checkDatabase(ctx context.Context, list *upstream.List, spec sumdb.Spec) {
+	// The list lacks the entry "direct".
+	if spec.URL == "" && !c.Direct && c.Node.Follow.IsOnlyUpstream(list, c.Network) {
+		c.checkFollowedDatabase(ctx, list.Entries()[0].Below("/sumdb/"+spec.Name), spec)
+		return
+	}
+
 	if spec.URL == "" {
 		for _, entry := range list.Entries() {
 			endpoint := entry.Below("/sumdb/" + spec.Name)
@@ -142,6 +151,20 @@ func (c *checker) checkDatabase(ctx context.Context, list *upstream.List, spec s
 	}
 	defer endpoint.Close()
 	c.checkTreeHead(ctx, endpoint, spec)
+}
+
+// checkFollowedDatabase checks a checksum database at the followed mirror.
+func (c *checker) checkFollowedDatabase(ctx context.Context, endpoint *upstream.Endpoint, spec sumdb.Spec) {
+	_, err := c.get(ctx, endpoint, "/supported")
+	switch {
+	case artifact.IsAbsent(err):
+		c.add(Fail, "sumdb", "let any gateway forward /sumdb/, and give this node the --sumdb of the followed mirror",
+			"the followed mirror does not serve %s, and this node asks no other source: %v", spec.Name, err)
+	case err != nil:
+		c.addFailedRequest("sumdb", "--follow", err)
+	default:
+		c.checkTreeHead(ctx, endpoint, spec)
+	}
 }
 
 // checkTreeHead checks that the server provides a tree head signed with the checksum database's
@@ -196,6 +219,7 @@ func (c *checker) checkPrivateSources(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 
+	rejecting := c.rejectingSources(ctx)
 	needsGit := c.Direct
 	for _, entry := range c.Node.Private {
 		if err := entry.CheckHost(entry.Match); err != nil && entry.Served {
@@ -216,7 +240,8 @@ func (c *checker) checkPrivateSources(ctx context.Context) {
 		}
 
 		for _, s := range sources {
-			wg.Go(func() { c.checkPrivateSource(ctx, entry.Match, s) })
+			source := privateSource{Private: s, match: entry.Match, isGit: usesGit, rejectsNode: rejecting[entry.Match]}
+			wg.Go(func() { c.checkPrivateSource(ctx, source) })
 		}
 	}
 
@@ -230,10 +255,47 @@ func (c *checker) checkPrivateSources(ctx context.Context) {
 	}
 }
 
+// rejectingSources returns the patterns of the private sources that reject the running node.
+func (c *checker) rejectingSources(ctx context.Context) map[string]bool {
+	if c.Running == nil || len(c.Node.Private) == 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
+	defer cancel()
+
+	var status api.Status
+	data, err := client.ServerOf(*c.Running).Get(ctx, "/status")
+	if err == nil {
+		err = json.Unmarshal(data, &status)
+	}
+	if err != nil {
+		c.skip("private", "the node does not say which sources reject it: %v", err)
+		return nil
+	}
+
+	rejecting := map[string]bool{}
+	for _, s := range status.Sources {
+		isPrivate := s.Kind == api.PrivateSource || s.Kind == api.OldProxySource
+		if isPrivate && s.State == problem.SourceRejecting {
+			rejecting[s.Name] = true
+		}
+	}
+	return rejecting
+}
+
+// privateSource is the source of one entry in the "private" setting.
+type privateSource struct {
+	*upstream.Private
+	match       string
+	isGit       bool
+	rejectsNode bool // as the running node has seen in its requests for modules
+}
+
 // checkPrivateSource connects to a source, and closes it. It cannot test a fetch, because an entry
 // contains a path pattern rather than a module name.
-func (c *checker) checkPrivateSource(ctx context.Context, match string, s *upstream.Private) {
+func (c *checker) checkPrivateSource(ctx context.Context, s privateSource) {
 	defer s.Close()
+	match := s.match
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
 
@@ -246,12 +308,18 @@ func (c *checker) checkPrivateSource(ctx context.Context, match string, s *upstr
 	answer, answered := errors.AsType[*upstream.Error](err)
 	switch {
 	case c.addIfProxyError(Fail, "private", err):
-	case answered && answer.Status == http.StatusForbidden: // the credential may be limited to some modules
+	case answered && answer.Status == http.StatusForbidden && !s.rejectsNode: // the credential may be limited to some modules
 		c.add(Warn, "private", fetchAdvice, "%v", err)
 	case state == problem.SourceRejecting:
 		c.add(Fail, "private", "check the entry's credential; "+fetchAdvice, "%v", err)
 	case err != nil:
 		c.add(Fail, "private", "check the entry's URL, the firewall and the host's certificate", "%v", err)
+	case s.rejectsNode:
+		c.add(Fail, "private", "check the entry's credential; "+fetchAdvice,
+			"%s: its source responds, but rejects the requests of the running node", match)
+	case s.isGit && s.Credential() != "" && state != problem.SourceSlow:
+		// A git host checks a credential only in a request for a repository.
+		c.skip("private", "%s: its host responds, but the credential %s is not tested; %s", match, s.Credential(), fetchAdvice)
 	default:
 		c.addResponse("private", state, "%s: its source responds", match)
 		c.skip("private", "%s: credential %s; %s", match, cmp.Or(s.Credential(), "not set"), fetchAdvice)
