@@ -26,16 +26,17 @@ func configCommand(build config.Build) *cobra.Command {
 	var node *config.Node
 	check := &cobra.Command{
 		Use:   "check [FILE|DIR]",
-		Short: "Validate the settings and print each with its source",
-		Long: `Validate the settings of serve, and print each with its effective value and its source. Credentials
-in URLs are redacted. The exit code is 2 if a setting is invalid. To also test the network and the
-files that the settings name, run modmirror doctor.
+		Short: "Validate the settings, and print those that differ from the defaults",
+		Long: `Validate the settings of serve, and print the verdict and each setting that is not left at its
+default, with its value and its source. --changed=false and --json print all settings. Credentials in
+URLs are redacted. The exit code is 2 if a setting is invalid. To also test the network and the files
+that the settings name, run modmirror doctor.
 
 FILE is the same as --config FILE. For a directory from modmirror init, or its modmirror.yaml, the
 command also checks the policy and the secrets, as modmirror install does. It needs no mirror.
 
 For private modules, it shows which entry overrides which, and warns of an entry without effect.`,
-		Example: "  modmirror config check --config modmirror.yaml --changed\n  modmirror config check modmirror-setup",
+		Example: "  modmirror config check --config modmirror.yaml\n  modmirror config check modmirror-setup",
 		Args:    cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := node.Bucket.CheckEndpoint(build); err != nil {
@@ -66,16 +67,21 @@ For private modules, it shows which entry overrides which, and warns of an entry
 				}
 			}
 
-			onTerminal := terminalWidth(cmd) > 0 && !out.asJSON
-			if onTerminal && !cmd.Flags().Changed("changed") {
-				changedOnly = true
+			isShown := func(*pflag.Flag) bool { return true }
+			switch {
+			case out.asJSON && changedOnly:
+				isShown = func(f *pflag.Flag) bool { return f.Changed }
+			case out.asJSON:
+			case changedOnly || !cmd.Flags().Changed("changed"):
+				isShown = differsFromDefault
 			}
 
+			onTerminal := terminalWidth(cmd) > 0
 			const verdict = "the settings are valid"
 			if !out.asJSON {
 				fmt.Fprint(cmd.ErrOrStderr(), verdict+"\n\n")
 			}
-			err := out.report(listSettings(cmd, build, entries, changedOnly))
+			err := out.report(listSettings(cmd, build, entries, isShown))
 			if err == nil && !out.asJSON && !onTerminal { // scripts expect the verdict in the last line
 				_, err = fmt.Fprintln(cmd.OutOrStdout(), "\n"+verdict)
 			}
@@ -85,7 +91,8 @@ For private modules, it shows which entry overrides which, and warns of an entry
 
 	node = addNodeFlags(check, build)
 	check.PreRunE = func(cmd *cobra.Command, args []string) error { return loadForCheck(cmd, node, args) }
-	check.Flags().BoolVar(&changedOnly, "changed", false, "print only the settings that are set explicitly; the default on a terminal")
+	check.Flags().BoolVar(&changedOnly, "changed", false,
+		"print only the settings that are not left at their defaults; the default without --json")
 	check.Flags().BoolVar(&testStart, "test-start", false,
 		"also start a temporary node without peers, which reads the files that the settings name")
 	out = outputFlag(check)
@@ -95,14 +102,22 @@ For private modules, it shows which entry overrides which, and warns of an entry
 	return cmd
 }
 
+// differsFromDefault reports whether a setting is set, or follows from another one that is.
+func differsFromDefault(f *pflag.Flag) bool {
+	source := config.Source(f)
+	isDerived := source != config.FromDefault && source != config.FromBuild
+	return f.Changed || isDerived
+}
+
 // listSettings returns the value that cmd has for each flag of "serve", in the order of the help
 // text. It attaches entries to the "private" setting.
-func listSettings(cmd *cobra.Command, build config.Build, entries []privateEntry, changedOnly bool) SettingList {
+func listSettings(cmd *cobra.Command, build config.Build, entries []privateEntry,
+	isShown func(*pflag.Flag) bool) SettingList {
 	all := SettingList{}
 	for _, section := range config.Sections(serveCommand(build).Flags()) {
 		for _, serveFlag := range section.Flags {
 			f := cmd.Flag(serveFlag.Name)
-			if changedOnly && !f.Changed {
+			if !isShown(f) {
 				continue
 			}
 

@@ -41,7 +41,7 @@ func TestConfigCheck(t *testing.T) {
 	t.Setenv("MODMIRROR_ZOEN", "eu3")
 	file := configFileWith(t, "zone: eu1\nvoters: 1\nfollow: https://me:s3cret@s3cret@a.example.com\n")
 	check := func(more ...string) []string { return append([]string{"config", "check", "--config", file}, more...) }
-	out := wantOutput(t, check("--voters", "5"), 0, `^voters +flag +5$`, `^zone +MODMIRROR_ZONE +eu2$`, `^follow .*yaml:3 +https://\*\*\*@a.example.com$`,
+	out := wantOutput(t, check("--voters", "5", "--changed=false"), 0, `^voters +flag +5$`, `^zone +MODMIRROR_ZONE +eu2$`, `^follow .*yaml:3 +https://\*\*\*@a.example.com$`,
 		`^upstream +--follow +https`, `^list-ttl +default +1m$`, `^peer-listen +default +localhost:3001$`, `warning: MODMIRROR_ZOEN`)
 	out += wantOutput(t, check("--json"), 0, `"source": "MODMIRROR_ZONE"`)
 	out += wantOutput(t, check("--upstream", "ftp://me:s3cret@a.example.com"), 2, "upstream")
@@ -51,6 +51,10 @@ func TestConfigCheck(t *testing.T) {
 	if out := wantOutput(t, check("--changed", "--upstream", "direct"), 0, "^upstream +flag +direct$"); strings.Contains(out, "default") {
 		t.Errorf("--changed prints\n%s", out)
 	}
+	if out := wantOutput(t, check(), 0, `^voters .*yaml:2 +1$`, `^upstream +--follow `, "are valid"); strings.Contains(out, "default") {
+		t.Errorf("without a flag, want no default in\n%s", out)
+	}
+	wantOutput(t, check("--json"), 0, `"name": "list-ttl"`)
 	for _, flag := range []string{"--role", "--log-level", "--sumdb", "--listen", "--follow"} {
 		wantOutput(t, check(flag, "nonsense"), 2, flag)
 	}

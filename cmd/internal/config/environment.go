@@ -27,6 +27,9 @@ type Build struct {
 	OwnsProcess bool
 }
 
+// FromBuild is the [Source] of the upstream list that is linked into the binary.
+const FromBuild = "the go toolchain's default at build time"
+
 // Upstream returns the GOPROXY list to fetch from, and where it came from. It tries, in order: the
 // --upstream setting, the default set at link time, $GOPROXY, and go env. No proxy is hard-coded.
 func (b Build) Upstream(ctx context.Context, setting string) (list, source string, err error) {
@@ -34,7 +37,7 @@ func (b Build) Upstream(ctx context.Context, setting string) (list, source strin
 		return setting, "--upstream", nil
 	}
 	if b.DefaultUpstream != "" {
-		return b.DefaultUpstream, "the go toolchain's default at build time", nil
+		return b.DefaultUpstream, FromBuild, nil
 	}
 	if v := os.Getenv("GOPROXY"); v != "" {
 		return v, "$GOPROXY", nil
