@@ -506,6 +506,27 @@ tests:
         exp_alerts:
           - exp_labels: {instance: "a:3000", job: "modmirror", severity: "critical"}
             exp_annotations: {summary: "The certificate of a:3000 for the client port has expired or expires within a day", runbook_url: "docs/troubleshooting.md#a-certificate-expires"}
+  - name: "backups stop, or never begin; another node's backup, a new timer and no timer raise nothing"
+    interval: 1m
+    input_series:
+      - {series: 'modmirror_backup_timer_installed_timestamp_seconds{job="stopped", instance="a:3000"}', values: "-900000x70"}
+      - {series: 'modmirror_backup_timestamp_seconds{job="stopped", instance="a:3000"}', values: "-180000x70"}
+      - {series: 'modmirror_backup_timer_installed_timestamp_seconds{job="stopped", instance="b:3000"}', values: "0x70"}
+      - {series: 'modmirror_backup_timer_installed_timestamp_seconds{job="never", instance="a:3000"}', values: "-180000x70"}
+      - {series: 'modmirror_backup_timer_installed_timestamp_seconds{job="other-node", instance="a:3000"}', values: "-900000x70"}
+      - {series: 'modmirror_backup_timestamp_seconds{job="other-node", instance="a:3000"}', values: "-180000x70"}
+      - {series: 'modmirror_backup_timestamp_seconds{job="other-node", instance="b:3000"}', values: "-90000x70"}
+      - {series: 'modmirror_backup_timer_installed_timestamp_seconds{job="new-timer", instance="a:3000"}', values: "-90000x70"}
+      - {series: 'modmirror_backup_timestamp_seconds{job="no-timer", instance="a:3000"}', values: "-900000x70"}
+    alert_rule_test:
+      - {eval_time: 30m, alertname: ModmirrorBackupOverdue, exp_alerts: []}
+      - eval_time: 65m
+        alertname: ModmirrorBackupOverdue
+        exp_alerts:
+          - exp_labels: {job: "stopped", severity: "warning"}
+            exp_annotations: {summary: "The nightly backup has not succeeded for two days", runbook_url: "docs/troubleshooting.md#the-backups-have-stopped"}
+          - exp_labels: {job: "never", severity: "warning"}
+            exp_annotations: {summary: "The nightly backup has not succeeded for two days", runbook_url: "docs/troubleshooting.md#the-backups-have-stopped"}
   - name: "a SAS expires, which raises one alert"
     interval: 1m
     input_series:
@@ -1284,3 +1305,4 @@ tests:
       - {eval_time: 8h, alertname: ModmirrorBucketBehind, exp_alerts: []}
       - {eval_time: 8h, alertname: ModmirrorBucketForeign, exp_alerts: []}
       - {eval_time: 8h, alertname: ModmirrorSecondHistory, exp_alerts: []}
+      - {eval_time: 8h, alertname: ModmirrorBackupOverdue, exp_alerts: []}

@@ -22,6 +22,7 @@ const (
 var SystemUnit = Unit{
 	Running:   "/run/systemd/system",
 	Config:    "/etc/modmirror/modmirror.yaml",
+	Units:     "/etc/systemd/system",
 	DataDir:   runfile.SystemDataDir,
 	TokenFile: runfile.SystemTokenFile,
 }
@@ -42,6 +43,8 @@ type Unit struct {
 	Running string
 
 	Config, DataDir, TokenFile string
+
+	Units string // the directory into which modmirror install puts the [TimerJobs]
 }
 
 // Load is like the package-level [Load], but defaults to the systemd unit's configuration file. It

@@ -526,6 +526,14 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has not applied a change to tokens, policy or removals, and refuses the requests that depend on it"
           runbook_url: docs/troubleshooting.md#a-node-has-outdated-rules
+      # It needs the nightly timer from modmirror init on at least one machine. A backup at any node counts, but the bucket's does not.
+      - alert: ModmirrorBackupOverdue
+        expr: time() - min by (job) (modmirror_backup_timer_installed_timestamp_seconds) > 2 * 86400 unless time() - max by (job) (modmirror_backup_timestamp_seconds) <= 2 * 86400
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: The nightly backup has not succeeded for two days
+          runbook_url: docs/troubleshooting.md#the-backups-have-stopped
       # It fires once, however many nodes are affected. While the leader cannot write, builds continue, but the backup falls behind.
       - alert: ModmirrorBucketFailing
         expr: max by (job) (modmirror_problems{kind="bucket"}) > 0

@@ -119,3 +119,10 @@ func (m *Monitor) Record(b Backups) {
 	m.mu.Unlock()
 	m.saveOrLog()
 }
+
+// Backups returns the last successes that this node knows of, without asking its peers.
+func (m *Monitor) Backups() Backups {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.own.Backups
+}

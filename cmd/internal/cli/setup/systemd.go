@@ -38,7 +38,7 @@ func ThisMachine(template, actor string) (*Machine, error) {
 	m := &Machine{
 		Account:      config.ServiceAccount(),
 		Etc:          filepath.Dir(unit.Config),
-		Units:        "/etc/systemd/system",
+		Units:        unit.Units,
 		DataDir:      unit.DataDir,
 		Template:     template,
 		Actor:        actor,

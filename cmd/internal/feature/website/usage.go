@@ -13,6 +13,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/cmd/internal/api"
+	"modmirror/cmd/internal/config"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/report/metric"
 	"modmirror/mirror/guard/ledger"
@@ -55,6 +56,7 @@ func openUsage(c *Config) *Usage {
 	})
 	stored.Gauge("modmirror_stored_bytes", "Bytes of all zips that the cluster stores, each counted once.",
 		func(t *usage.Totals) float64 { return float64(t.Bytes) })
+	declareBackupMetrics(&set, u.Monitor.Backups, config.SystemUnit, c.Settings.DataDir)
 	set.MustRegister(c.Metrics)
 	return u
 }
