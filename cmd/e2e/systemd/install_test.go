@@ -3,8 +3,6 @@
 package systemd
 
 import (
-	"regexp"
-	"strings"
 	"testing"
 
 	"modmirror/mirror/upstream/git/gittest"
@@ -30,18 +28,18 @@ func TestSystemdAdviceOfInstall(t *testing.T) {
 	c.waitHealth()
 
 	// The setup directory has a new certificate and key.
+	replace := c.step("Change settings and secrets", 0)
 	for _, m := range c.nodes() {
-		out := m.run("for f in crt key; do cp /given/renewed.$f modmirror-setup/tls.$f; done; ! " + install)
-		advice := regexp.MustCompile(`install -m .*`).FindAllString(out, -1)
-		m.run(strings.Join(append(advice, install), "\n"))
+		m.run("for f in crt key; do cp /given/renewed.$f modmirror-setup/tls.$f; done; ! "+install, "add --replace")
+		m.run(replace)
 	}
 	c.waitCertificate()
 
 	// It has a new setting and a changed unit.
 	b.run(`cd modmirror-setup; sed -i '1i log-level: warn' modmirror.yaml; sed -i s/100MB/50MB/ modmirror-backup.service`)
-	b.run("! "+install, "modmirror.yaml exists .* run modmirror reload", "backup.service exists .* move it away")
-	b.run(`sed -i '1i log-level: warn' /etc/modmirror/modmirror.yaml; modmirror reload
-		mv /etc/systemd/system/modmirror-backup.service .; `+install+"; systemctl show -p ExecStart modmirror-backup", "50MB")
+	b.run("! "+install, `^ +\+ log-level: warn$`, "ExecStart differs")
+	b.run(replace+"systemctl show -p ExecStart modmirror-backup", "has applied: log-level", "50MB")
+	b.run(replace, "^Nothing has changed")
 
 	// A member has lost its disk.
 	b.run("systemctl stop modmirror; rm -r /var/lib/modmirror/*; ! "+install, "modmirror cluster remove b")
@@ -58,7 +56,7 @@ func TestSystemdAnsible(t *testing.T) {
 	a.run("dpkg -i modmirror_*.deb; echo expired > git-token; " + initThreeNodes + "; " + install)
 
 	const play = "LC_ALL=C.UTF-8 ANSIBLE_PIPELINING=1 ansible-playbook -u root -i hosts --vault-password-file vault play.yaml"
-	a.run(`cp modmirror_*.deb modmirror.deb; printf '[modmirror]\nb.example.com' > hosts; echo password > vault
+	a.run(`cp modmirror_*.deb modmirror.deb; printf '[modmirror]\nb.example.com zone=dc2' > hosts; echo password > vault
 		LC_ALL=C.UTF-8 ansible-vault encrypt --vault-password-file vault modmirror-setup/*
 		cat > play.yaml <<'END'` + "\n" + c.step("Install with Ansible", 0) + "END")
 	a.run(play, `Install the node.*\nchanged:`)
@@ -69,7 +67,8 @@ func TestSystemdAnsible(t *testing.T) {
 
 	a.run("cd modmirror-setup; for f in crt key; do cp /given/renewed.$f tls.$f; done; echo " +
 		gittest.Password + " > git-token")
-	a.run(play, `Install the node.*\nok:`)
+	a.run(play, `Install the node.*\nchanged:`, `Restart the node.*\nskipping:`)
 	b.waitCertificate()
 	b.run(check+"; "+process, "^"+before+"$")
+	b.run("modmirror config check", "^zone .* dc2$")
 }
