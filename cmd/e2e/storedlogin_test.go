@@ -39,6 +39,7 @@ func TestLoginOfRelease(t *testing.T) {
 const (
 	storedGoSettings = ".config/go/env"
 	storedLogins     = ".config/modmirror/logins.json"
+	storedNetrc      = ".netrc"
 )
 
 // loginLaptop has its home in the site's directory.
@@ -95,7 +96,7 @@ func recordLogin(s *storedSite) {
 	s.notes.GoSettings, s.notes.LoginURL = l.read(storedGoSettings), l.url
 	login := l.command(l.modmirror, "login", l.url, "--no-browser", fmt.Sprintf("--expires=%dd", personalDays))
 	s.ApproveLogin(login, p, pasted)
-	s.WantContains(l.read(storedGoSettings), "GOAUTH="+l.modmirror+" goauth", "GOPROXY="+l.url)
+	s.WantContains(l.read(storedGoSettings), "GOPROXY="+l.url)
 
 	s.MustStop(p)
 	s.must(os.Remove(l.modmirror))
@@ -107,7 +108,10 @@ func checkLogin(s *storedSite) {
 	// In this run, the mirror has another port, and the laptop another home.
 	move := strings.NewReplacer(strings.TrimPrefix(s.notes.LoginURL, "https://"), strings.TrimPrefix(l.url, "https://"),
 		s.notes.Dir, s.Dir)
-	for _, name := range []string{storedGoSettings, storedLogins} {
+	for _, name := range []string{storedGoSettings, storedLogins, storedNetrc} {
+		if _, err := os.Stat(s.file(name)); name == storedNetrc && errors.Is(err, fs.ErrNotExist) {
+			continue // the release has used the helper
+		}
 		s.Write(name, move.Replace(l.read(name)))
 	}
 

@@ -86,7 +86,7 @@ func (m *machine) logIn(rest string) string {
 // logInWithNetrc follows the manual's steps for mise and Bazel.
 func (m *machine) logInWithNetrc() {
 	m.T.Helper()
-	m.logIn("--netrc")
+	m.logIn("")
 	m.mustRun(recipe(m.T, "~/.netrc | sed"))
 }
 

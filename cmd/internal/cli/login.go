@@ -21,6 +21,7 @@ import (
 // loginReport is the result of the "login" and "logout" commands.
 type loginReport struct {
 	URL      string         `json:"url"`
+	Failover []string       `json:"failover,omitempty"` // the mirror's further names
 	Changes  []login.Change `json:"changes"`
 	Netrc    string         `json:"netrc,omitempty"`      // path of the netrc file, if it was changed
 	Checked  string         `json:"downloaded,omitempty"` // the module version downloaded as a test
@@ -31,21 +32,35 @@ type loginReport struct {
 	Refused bool `json:"refused,omitzero"`
 }
 
+func (r *loginReport) add(result login.Result) {
+	r.Changes = result.Changes
+	r.Netrc = result.Netrc
+	r.Notes = append(r.Notes, result.Notes...)
+}
+
+func (r *loginReport) names() string {
+	return strings.Join(append([]string{r.URL}, r.Failover...), " and ")
+}
+
 func loginCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "login [URL]",
 		Short: "Sign in, and set up the go command for a mirror",
-		Long: `Signs in with a browser, and stores a personal token that only you can read. Over ssh, it prints a URL
-and a code for a browser on another machine.
+		Long: `Signs in with a browser, and stores a personal token in your netrc file, which only you can read. Over
+ssh, it prints a URL and a code for a browser on another machine.
 
-It then sets GOPROXY, GOSUMDB and GOAUTH with go env -w, reports settings that would bypass the mirror,
-and downloads a module as a check. Without a URL, it renews the last login.`,
-		Example: "  modmirror login https://goproxy.example.com",
-		Args:    cobra.MaximumNArgs(1),
+It then sets GOPROXY and GOSUMDB with go env -w, reports settings that would bypass the mirror, and
+downloads a module as a check. Without a URL, it renews the last login.
+
+If the mirror has a name for each zone, give 'URL1|URL2', the nearest first. The go command then fails
+over between them. The command first checks that all names are the same mirror.`,
+		Example: `  modmirror login https://goproxy.example.com
+  modmirror login 'https://goproxy.dc1.example.com|https://goproxy.dc2.example.com'`,
+		Args: cobra.MaximumNArgs(1),
 	}
 
-	netrc := cmd.Flags().Bool("netrc", false,
-		"keep the token in netrc instead of setting GOAUTH; the default before Go 1.24")
+	netrc := cmd.Flags().Bool("netrc", true,
+		"keep the token in netrc; false sets a GOAUTH helper instead, which slows the go command; also at each renewal")
 	asAdmin := cmd.Flags().Bool("admin", false,
 		"request your admin role, for commands such as policy apply; also at each renewal")
 	noBrowser := cmd.Flags().Bool("no-browser", false, "print a URL and a code, and open no browser")
@@ -59,24 +74,16 @@ and downloads a module as a check. Without a URL, it renews the last login.`,
 			return err
 		}
 
-		var session login.Login
-		if len(args) > 0 {
-			session.URL, err = login.ParseURL(args[0])
-		} else if last := state.Find(""); last != nil {
-			session.URL = last.URL
-		} else {
-			err = errors.New("name the mirror: modmirror login https://goproxy.example.com")
-		}
+		request, err := state.NewRequest(strings.Join(args, ""))
 		if err != nil {
 			return config.Errorf("%v", err)
 		}
 
-		session.Netrc = *netrc
-		session.Admin = *asAdmin
+		choice := loginChoice{keepsHelper: !*netrc, admin: *asAdmin}
 		// A repeated login keeps the earlier values of the flags that the user has not set.
-		if old := state.Find(session.URL); old != nil {
-			session.Netrc = session.Netrc || old.Netrc && !cmd.Flags().Changed("netrc")
-			session.Admin = session.Admin || old.Admin && !cmd.Flags().Changed("admin")
+		if old := request.Earlier; old != nil {
+			choice.keepsHelper = choice.keepsHelper || old.KeepsHelper && !cmd.Flags().Changed("netrc")
+			choice.admin = choice.admin || old.Admin && !cmd.Flags().Changed("admin")
 		}
 
 		opts := login.SignIn{Out: cmd.ErrOrStderr()}
@@ -89,26 +96,36 @@ and downloads a module as a check. Without a URL, it renews the last login.`,
 			}
 		}
 
-		report, err := logIn(cmd.Context(), &session, opts)
+		report, err := logIn(cmd.Context(), state, request, choice, opts)
 		if err != nil {
 			return err
 		}
 		if report.Refused {
-			return report.finish(out, "The login to "+session.URL+" changed nothing.")
+			return report.finish(out, "The login to "+report.names()+" changed nothing.")
 		}
-		return report.finish(out, "You are logged in to "+session.URL+".")
+		return report.finish(out, "You are logged in to "+report.names()+".")
 	}
 	return cmd
 }
 
+// loginChoice has the flags that a renewal repeats.
+type loginChoice struct{ keepsHelper, admin bool }
+
 // logIn signs in and configures the go command. It changes nothing until the mirror has issued a
 // token.
-func logIn(ctx context.Context, session *login.Login, opts login.SignIn) (*loginReport, error) {
-	machine, err := login.FindMachine(ctx, !session.Netrc)
+func logIn(ctx context.Context, state *login.State, request login.Request, choice loginChoice,
+	opts login.SignIn) (*loginReport, error) {
+	machine, err := login.FindMachine(ctx, choice.keepsHelper)
 	if err != nil {
 		return nil, err
 	}
-	session.Netrc = session.Netrc || !machine.HasGOAUTH()
+	session, nameNotes, err := machine.NewLogin(ctx, state, request)
+	if err != nil {
+		return nil, err
+	}
+	session.Admin = choice.admin
+	session.KeepsHelper = choice.keepsHelper
+	session.Netrc = !choice.keepsHelper || !machine.HasGOAUTH()
 
 	if err := session.SignIn(ctx, opts); err != nil {
 		return nil, err
@@ -117,32 +134,34 @@ func logIn(ctx context.Context, session *login.Login, opts login.SignIn) (*login
 	if err != nil {
 		return nil, errors.Join(err, revokeUnsaved(ctx, *session))
 	}
-	state, err := login.Load() // reload: the sign-in may have taken minutes
+	state, err = login.Load() // reload: the sign-in may have taken minutes
 	if err != nil {
 		return nil, errors.Join(err, revokeUnsaved(ctx, *session))
 	}
 
-	report := &loginReport{URL: session.URL}
-	// Keep a copy of the new login, because renew may put the old token back into session.
+	report := &loginReport{URL: session.URL, Failover: session.Failover, Notes: nameNotes}
+	// Keep a copy of the new login, because renew may put an old token back into session.
 	issued := *session
-	// If the user was already logged in to this mirror, there are now two tokens. One of them is
+	// If the user was already logged in to this mirror, there are now several tokens. All but one are
 	// revoked once the new settings have been saved.
-	var toRevoke *login.Login
-	if old := state.Find(session.URL); old != nil {
-		toRevoke = report.renew(ctx, session, *old)
+	var toRevoke []*login.Login
+	for _, old := range state.ReplacedBy(session) {
+		if spare := report.renew(ctx, session, old.Token); spare != nil {
+			toRevoke = append(toRevoke, spare)
+		}
 	}
 
-	report.Changes, err = machine.LogIn(ctx, state, session)
+	result, err := machine.LogIn(ctx, state, session)
 	if errors.As(err, new(*login.ConflictError)) {
 		return abortLogin(ctx, issued, err), nil
 	}
 	if err != nil {
 		return nil, errors.Join(err, revokeUnsaved(ctx, issued))
 	}
-	report.Netrc = session.NetrcFile
+	report.add(result)
 
-	if toRevoke != nil {
-		if _, err := toRevoke.Revoke(ctx); err != nil {
+	for _, spare := range toRevoke {
+		if _, err := spare.Revoke(ctx); err != nil {
 			report.Notes = append(report.Notes, fmt.Sprintf(revokeFailedNote, err))
 		}
 	}
@@ -157,7 +176,7 @@ func logIn(ctx context.Context, session *login.Login, opts login.SignIn) (*login
 			testVersion = ""
 		}
 	}
-	report.testDownload(ctx, machine.Go, testVersion)
+	report.testDownload(ctx, machine.Go, session, testVersion)
 	return report, nil
 }
 
@@ -166,6 +185,7 @@ func logIn(ctx context.Context, session *login.Login, opts login.SignIn) (*login
 func abortLogin(ctx context.Context, l login.Login, cause error) *loginReport {
 	r := &loginReport{
 		URL:      l.URL,
+		Failover: l.Failover,
 		Changes:  []login.Change{},
 		Problems: []string{login.Printable(cause.Error())},
 		Refused:  true,
@@ -203,7 +223,8 @@ const revokeFailedNote = "A token that this machine no longer needs stays valid 
 // If the user signed in to the browser with the old token, the new token is derived from it, and
 // revoking the old token would revoke both. In that case renew puts the old token back into l, and
 // returns the new one for revocation.
-func (r *loginReport) renew(ctx context.Context, l *login.Login, old login.Login) (toRevoke *login.Login) {
+func (r *loginReport) renew(ctx context.Context, l *login.Login, oldToken string) (toRevoke *login.Login) {
+	old := l.WithToken(oldToken)
 	isDerived, err := old.IsAncestorOf(ctx, l)
 	if err != nil {
 		r.Notes = append(r.Notes, fmt.Sprintf(revokeFailedNote, err))
@@ -215,7 +236,7 @@ func (r *loginReport) renew(ctx context.Context, l *login.Login, old login.Login
 			"Your token was not renewed: the browser signed in with it, and a token cannot extend itself. "+
 				"Sign out there, sign in with your provider or another token, and run modmirror login again.")
 	}
-	return &old
+	return old
 }
 
 // fallbackTestModule is a small module that is used for the test download if the mirror is still
@@ -224,12 +245,12 @@ const fallbackTestModule = "golang.org/x/sync@v0.1.0"
 
 // testDownload downloads a module with the new settings, and records the outcome in r. It uses
 // storedVersion, a MODULE@VERSION suggested by the mirror, or fallbackTestModule if there is none.
-func (r *loginReport) testDownload(ctx context.Context, goCommand login.Go, storedVersion string) {
+func (r *loginReport) testDownload(ctx context.Context, goCommand login.Go, l *login.Login, storedVersion string) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()
 
 	version := cmp.Or(storedVersion, fallbackTestModule)
-	err := goCommand.Download(ctx, version)
+	err := goCommand.Download(ctx, l, version)
 	switch {
 	case err == nil:
 		r.Checked = version

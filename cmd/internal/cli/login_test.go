@@ -38,7 +38,13 @@ func TestFailedLoginRevokesUnsavedToken(t *testing.T) {
 	fail := func(wantRevoked bool) {
 		t.Helper()
 		revoked.Store(false)
-		_, err := logIn(t.Context(), &login.Login{URL: mirror.URL, Netrc: true}, login.SignIn{Out: io.Discard})
+		state := new(login.State)
+		request, err := state.NewRequest(mirror.URL)
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		_, err = logIn(t.Context(), state, request, loginChoice{}, login.SignIn{Out: io.Discard})
 		if login.Status(err) != http.StatusServiceUnavailable || revoked.Load() != wantRevoked {
 			t.Errorf("logIn: %v, revoked: %v; want 503, revoked: %v", err, revoked.Load(), wantRevoked)
 		}

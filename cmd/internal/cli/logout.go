@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"modmirror/cmd/internal/client/login"
+	"modmirror/mirror/base/printable"
 )
 
 func logoutCommand() *cobra.Command {
@@ -45,7 +46,8 @@ that no public service learns their names. If the mirror is unavailable, nothing
 			return err
 		}
 
-		report := &loginReport{URL: session.URL}
+		report := &loginReport{URL: session.URL, Failover: session.Failover}
+		session.Connect(ctx)
 		revocation, err := session.Revoke(ctx)
 		if len(revocation.Unconfirmed) > 0 {
 			report.Problems = append(report.Problems, "the revocation of the token is committed, but not all nodes "+
@@ -59,18 +61,16 @@ that no public service learns their names. If the mirror is unavailable, nothing
 				fmt.Sprintf("The token stays valid until it expires. Revoke it at %s/account.", session.URL))
 		}
 
-		if report.Changes, err = machine.LogOut(ctx, state, session.URL); err != nil {
+		result, err := machine.LogOut(ctx, state, session.URL)
+		if err != nil {
 			return err
 		}
+		report.add(result)
 		if warning := state.LeakWarning(session, machine.Getenv); warning != "" {
 			report.Notes = append(report.Notes, warning)
 		}
 		report.Notes = append(report.Notes, session.ExportedProxyAdvice(machine.Getenv)...)
-		if session.Netrc {
-			defaultFile, _ := login.NetrcFile()
-			report.Netrc = cmp.Or(session.NetrcFile, defaultFile)
-		}
-		return report.finish(out, "You are logged out of "+session.URL+".")
+		return report.finish(out, "You are logged out of "+report.names()+".")
 	}
 	return cmd
 }
@@ -86,16 +86,16 @@ func storedLogin(args []string) (*login.State, *login.Login, error) {
 	address := strings.Join(args, "")
 	l := state.Find(address)
 	if l == nil {
-		return nil, nil, fmt.Errorf("%w: run modmirror login %s", errNoLogin, cmp.Or(address, "URL"))
+		return nil, nil, fmt.Errorf("%w: run modmirror login %s", errNoLogin, printable.Shell(cmp.Or(address, "URL")))
 	}
 	return state, l, nil
 }
 
 var errNoLogin = errors.New("you are not logged in")
 
-// goauthCommand returns the credential helper that "modmirror login" adds to GOAUTH. The go command
-// runs it before its first request and after every 4xx response, so it does no more than read one
-// file.
+// goauthCommand returns the credential helper that a login without netrc adds to GOAUTH. The go
+// command runs it before its first request and after every 4xx response, so it does no more than
+// read one file.
 func goauthCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:     login.HelperCommand + " [URL]",

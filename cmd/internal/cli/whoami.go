@@ -29,7 +29,8 @@ func whoamiCommand() *cobra.Command {
 			return err
 		}
 
-		me := whoamiReport{URL: l.URL}
+		me := whoamiReport{URL: l.URL, Failover: l.Failover}
+		l.Connect(cmd.Context())
 		if me.Me, err = api.ShowMe.Call(cmd.Context(), l, api.None{}); err != nil {
 			return err
 		}
@@ -40,7 +41,8 @@ func whoamiCommand() *cobra.Command {
 
 // whoamiReport is the result of modmirror whoami.
 type whoamiReport struct {
-	URL string `json:"url"`
+	URL      string   `json:"url"`
+	Failover []string `json:"failover,omitempty"` // the mirror's further names
 	api.Me
 }
 
@@ -49,7 +51,11 @@ func (me whoamiReport) Print(w io.Writer) error {
 	reads := cmp.Or(strings.Join(me.Read, ", "), "public modules only")
 
 	t := newTable(w)
-	fmt.Fprintf(t, "mirror\t%s\nname\t%s\nreads\t%s\n", me.URL, login.Printable(name), login.Printable(reads))
+	fmt.Fprintf(t, "mirror\t%s\n", me.URL)
+	if len(me.Failover) > 0 {
+		fmt.Fprintf(t, "failover\t%s\n", strings.Join(me.Failover, ", "))
+	}
+	fmt.Fprintf(t, "name\t%s\nreads\t%s\n", login.Printable(name), login.Printable(reads))
 	if len(me.Publish) > 0 {
 		fmt.Fprintf(t, "publishes\t%s\n", login.Printable(strings.Join(me.Publish, ", ")))
 	}

@@ -252,10 +252,12 @@ func (s *Server) Send(ctx context.Context, method, path string, requestBody []by
 	return nil, err
 }
 
-// loginURL returns the URL of the mirror that the user last logged in to, or "".
+// loginURL returns the URL of the mirror that the user last logged in to, or "". If the login has
+// several names, it takes a few seconds at most to find one that is up.
 func loginURL() (string, error) {
 	l, err := loginFor("")
-	return l.URL, err
+	l.Connect(context.Background())
+	return l.Endpoint(), err
 }
 
 // loginFor returns the stored login for a mirror, or the zero Login if there is none. An empty
@@ -276,7 +278,10 @@ func (s *Server) base() string {
 	}
 	// The error can be ignored here, because s.token makes the same call and reports it.
 	l, _ := loginFor(s.URL)
-	return cmp.Or(l.URL, "http://"+s.URL)
+	if name, err := login.ParseURL(s.URL); err == nil && l.URL != "" {
+		return name
+	}
+	return "http://" + s.URL
 }
 
 // token returns the token to send to u, or "". It refuses plain HTTP except to loopback addresses,

@@ -44,7 +44,7 @@ func (s *State) protectOtherModules(l *Login, goEnv map[string]string, m Machine
 
 	mirrorIsFirst := l.isFirstIn(proxies)
 	// Renewing the current login does not change where any module comes from.
-	if current := s.current(); mirrorIsFirst && current != nil && current.URL == l.URL {
+	if current := s.current(); mirrorIsFirst && current != nil && l.replaces(current) {
 		return nil
 	}
 
@@ -59,7 +59,7 @@ func (s *State) protectOtherModules(l *Login, goEnv map[string]string, m Machine
 	otherPatterns := l.otherPrivatePatterns(goEnv, getenv)
 	for _, other := range s.Logins {
 		exposed := slices.DeleteFunc(l.unprotected(other.Private), canBypass)
-		if len(exposed) > 0 && other.URL != l.URL {
+		if len(exposed) > 0 && !l.replaces(&other) {
 			return conflictErrorf("%s would get the private names %s of your other mirror: run modmirror logout %s first",
 				l.URL, strings.Join(exposed, ","), other.URL)
 		}
@@ -80,7 +80,7 @@ func (s *State) protectOtherModules(l *Login, goEnv map[string]string, m Machine
 	return conflictErrorf("GONOSUMDB or GOPRIVATE has %s, whose modules come from %s. The mirror does not serve all of them, "+
 		"and would send their names to its upstream. Ask its operator to serve them, or remove patterns that you do not "+
 		"need. If each proxy may see the other's names, put `%s,` in front of GOPROXY. Then log in again",
-		strings.Join(otherPatterns, ","), strings.Join(sources, " or "), l.URL)
+		strings.Join(otherPatterns, ","), strings.Join(sources, " or "), l.proxy())
 }
 
 // otherPrivatePatterns returns the patterns of modules that the user treats as private and fetches

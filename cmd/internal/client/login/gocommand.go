@@ -126,8 +126,9 @@ func editGoEnv(ctx context.Context, flag string, args []string) error {
 	return err
 }
 
-// Download runs "go mod download" with empty caches, to download and verify a module version.
-func (g Go) Download(ctx context.Context, moduleVersion string) error {
+// Download runs "go mod download" with empty caches, to download and verify a module version with
+// the settings of a login.
+func (g Go) Download(ctx context.Context, l *Login, moduleVersion string) error {
 	dir, err := os.MkdirTemp("", "modmirror-")
 	if err != nil {
 		return err
@@ -135,6 +136,9 @@ func (g Go) Download(ctx context.Context, moduleVersion string) error {
 	defer os.RemoveAll(dir)
 
 	env := []string{"GOPATH=" + dir, "GOMODCACHE=" + filepath.Join(dir, "mod"), "GOFLAGS=-modcacherw"}
+	if l.Endpoint() != l.URL {
+		env = append(env, "GOPROXY="+l.Endpoint()) // the first name is down, and may hang
+	}
 	_, err = runGo(ctx, env, "mod", "download", "--", moduleVersion)
 	return err
 }
@@ -154,7 +158,7 @@ func Helper() (string, error) {
 
 	switch {
 	case strings.ContainsAny(self, ";\"\n"):
-		return "", fmt.Errorf("GOAUTH cannot name %q: move the binary, or use --netrc", self)
+		return "", fmt.Errorf("GOAUTH cannot name %q: move the binary, or keep the token in netrc", self)
 	case strings.ContainsAny(self, " \t'"):
 		self = `"` + self + `"`
 	}

@@ -91,8 +91,25 @@ func proxiesOf(list string) []string { return split(strings.ReplaceAll(list, "|"
 
 // isEntry reports whether a GOPROXY entry refers to this login's mirror.
 func (l *Login) isEntry(proxy string) bool {
-	address, err := ParseURL(proxy)
-	return err == nil && strings.TrimSuffix(address, "/uncompressed") == l.URL
+	name, err := nameOf(proxy)
+	return err == nil && (l.hasName(name) || slices.Contains(l.Listed, name))
+}
+
+// proxy returns the mirror's entries for GOPROXY.
+func (l *Login) proxy() string { return cmp.Or(l.Proxy, l.Address()) }
+
+// cutOwnEntries splits a GOPROXY list after the mirror's entries at its front. If there are any, rest
+// is empty or begins with a separator.
+func (l *Login) cutOwnEntries(list string) (own, rest string) {
+	end := 0
+	for start := 0; start < len(list); start = end + 1 {
+		length := strings.IndexAny(list[start:]+",", ",|")
+		if !l.isEntry(list[start : start+length]) {
+			break
+		}
+		end = start + length
+	}
+	return list[:end], list[end:]
 }
 
 // isIn reports whether a GOPROXY list contains the mirror.

@@ -11,7 +11,7 @@
 // [Machine.LogIn] changes nothing.
 //
 // logins.json is replaced atomically, so concurrent readers never see a partial file. The go
-// command gets the tokens from [WriteCredentials] (go help goauth), or from netrc.
+// command gets the tokens from netrc, or from [State.WriteCredentials] (go help goauth).
 package login
 
 import (
@@ -34,10 +34,19 @@ import (
 
 // Login is a personal token for one mirror, and the settings that this mirror needs.
 type Login struct {
-	URL   string `json:"url"` // the mirror's URL, normalized by ParseURL
+	URL   string `json:"url"` // the mirror's first name, normalized by ParseURL
 	Token string `json:"token"`
+	// Failover lists the mirror's further names, which get the token too.
+	Failover []string `json:"failover,omitempty"`
+	// Listed has the names in the user's GOPROXY that belong to the mirror, but get no token.
+	Listed []string `json:"listed,omitempty"`
+	// Proxy has the mirror's entries for GOPROXY, such as URL|URL/. If it is empty, they are the names.
+	Proxy string `json:"proxy,omitempty"`
+
 	// Netrc is true if the go command reads the token from a netrc file.
 	Netrc bool `json:"netrc,omitzero"`
+	// KeepsHelper is true if the user has chosen the GOAUTH helper, so that a renewal keeps it.
+	KeepsHelper bool `json:"keepsHelper,omitzero"`
 	// Admin is true if the user requested the admin role when logging in.
 	Admin   bool     `json:"admin,omitzero"`
 	GOSUMDB string   `json:"gosumdb,omitempty"` // key of the mirror's own checksum database
@@ -48,6 +57,9 @@ type Login struct {
 	// NetrcFile is the netrc file in which the token is stored. If it is empty, the file returned
 	// by [NetrcFile] is used.
 	NetrcFile string `json:"netrcFile,omitempty"`
+
+	endpoint string   // see [Login.Endpoint]
+	former   []string // the names of the logins that this one is replacing
 }
 
 // State is the content of logins.json.
@@ -146,19 +158,19 @@ func writePrivate(file string, data []byte) error {
 	return os.Rename(f.Name(), file)
 }
 
-// Find returns the login for the mirror at the given address, or nil. If the address is empty, it
-// returns the current login.
+// Find returns the latest login that has one of the names in an address such as URL1|URL2, or nil.
+// If the address is empty, it returns the current login.
 func (s *State) Find(address string) *Login {
 	if address == "" {
 		return s.current()
 	}
 
-	want, err := ParseURL(address)
+	_, names, err := parseAddress(address)
 	if err != nil {
 		return nil
 	}
 	for i, l := range slices.Backward(s.Logins) {
-		if l.URL == want {
+		if slices.ContainsFunc(names, l.hasName) {
 			return &s.Logins[i]
 		}
 	}
@@ -171,6 +183,24 @@ func (s *State) current() *Login {
 		return nil
 	}
 	return &s.Logins[len(s.Logins)-1]
+}
+
+// ReplacedBy returns the logins that share a name with l.
+func (s *State) ReplacedBy(l *Login) []Login {
+	return slices.DeleteFunc(slices.Clone(s.Logins), func(old Login) bool { return !l.replaces(&old) })
+}
+
+func (l *Login) replaces(old *Login) bool { return slices.ContainsFunc(old.Names(), l.hasName) }
+
+// replaceWith makes l the current login, and returns the logins that it replaces.
+func (s *State) replaceWith(l *Login) []Login {
+	replaced := s.ReplacedBy(l)
+	for _, old := range replaced {
+		s.Remove(old.URL)
+		l.former = union(l.former, union(old.Names(), old.Listed))
+	}
+	s.Logins = append(s.Logins, *l)
+	return replaced
 }
 
 // Remove deletes the login for a mirror and returns it. It returns nil if there is no such login.
@@ -212,9 +242,11 @@ func ParseURL(address string) (string, error) {
 func (s *State) WriteCredentials(w io.Writer) error {
 	var b strings.Builder
 	for _, l := range s.Logins {
-		// Skip plain HTTP mirrors. One such URL would make the go command reject the whole output.
-		if strings.HasPrefix(l.URL, "https://") {
-			fmt.Fprintf(&b, "%s\n\nAuthorization: Bearer %s\n\n", l.URL, l.Token)
+		for _, name := range l.Names() {
+			// Skip plain HTTP mirrors. One such URL would make the go command reject the whole output.
+			if strings.HasPrefix(name, "https://") {
+				fmt.Fprintf(&b, "%s\n\nAuthorization: Bearer %s\n\n", name, l.Token)
+			}
 		}
 	}
 	_, err := io.WriteString(w, b.String())

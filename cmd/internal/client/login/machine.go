@@ -1,10 +1,13 @@
 package login
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"os"
+	"slices"
+	"strings"
 )
 
 // Machine gives access to the user's go command and environment variables.
@@ -30,50 +33,87 @@ func FindMachine(ctx context.Context, needsHelper bool) (m Machine, err error) {
 	return m, nil
 }
 
-// LogIn makes l the current login, sets up the go command, and saves s. After a [ConflictError],
-// the machine is unchanged.
-func (m Machine) LogIn(ctx context.Context, s *State, l *Login) ([]Change, error) {
+// Result describes a login or logout.
+type Result struct {
+	Changes []Change
+	Netrc   string // the netrc file, if it was changed
+	Notes   []string
+}
+
+// LogIn makes l the current login, sets up the go command, and saves s. If the netrc file cannot be
+// written, l uses the helper instead. After a [ConflictError], the machine is unchanged.
+func (m Machine) LogIn(ctx context.Context, s *State, l *Login) (r Result, err error) {
 	goEnv, err := m.Settings()
 	if err != nil {
-		return nil, err
+		return r, err
 	}
 	if err := s.protectOtherModules(l, goEnv, m); err != nil {
-		return nil, err
+		return r, err
 	}
 
-	// The old netrc entry is removed last, so that a running build always finds a token.
-	old := s.Remove(l.URL)
 	if l.Netrc {
-		if err := s.setNetrc(l, m.HasGOAUTH()); err != nil {
-			return nil, fmt.Errorf("change the netrc file: %w", err)
+		err := s.setNetrc(l, m.HasGOAUTH())
+		if err != nil && m.Helper == "" {
+			return r, fmt.Errorf("change the netrc file: %w", err)
+		}
+		if err != nil {
+			l.Netrc = false
+			r.Notes = append(r.Notes, fmt.Sprintf("The netrc file cannot be written (%v), so the go command gets "+
+				"the token through GOAUTH, which is slower. To end that, make the file writable, and log in again.", err))
+		}
+		r.Netrc = l.NetrcFile
+	}
+
+	replaced := s.replaceWith(l)
+
+	// The user keeps the old token if it cannot be renewed, and its entries are then the new ones.
+	hasSameEntries := func(old Login) bool { return old.Netrc && l.Netrc && old.Token == l.Token }
+	r.Changes, err = m.applyAndSave(ctx, s, goEnv)
+	if err != nil && slices.ContainsFunc(replaced, hasSameEntries) {
+		return Result{}, err
+	}
+	if err != nil {
+		return Result{}, errors.Join(err, s.unsetNetrc(l))
+	}
+
+	// The old entries are removed last, so that a running build always finds a token.
+	for _, old := range slices.DeleteFunc(replaced, hasSameEntries) {
+		r.removeEntries(s, &old)
+		if l.Netrc && !old.Netrc {
+			r.Notes = union(r.Notes, []string{"Your token is now in " + l.NetrcFile + ", where curl and git can read " +
+				"it too. To use the slower GOAUTH helper again, run modmirror login --netrc=false."})
 		}
 	}
-
-	s.Logins = append(s.Logins, *l)
-	changes, err := m.applyAndSave(ctx, s, goEnv)
-	// Remove whichever netrc entry is now unused: the new entry on failure, the old one on success.
-	isSameEntry := old != nil && old.Netrc && l.Netrc && old.Token == l.Token
-	switch {
-	case isSameEntry:
-		return changes, err
-	case err != nil:
-		return nil, errors.Join(err, s.unsetNetrc(l))
-	}
-	return changes, s.unsetNetrc(old)
+	return r, nil
 }
 
 // LogOut undoes the login for a mirror, which must exist, and saves s.
-func (m Machine) LogOut(ctx context.Context, s *State, url string) ([]Change, error) {
+func (m Machine) LogOut(ctx context.Context, s *State, url string) (r Result, err error) {
 	goEnv, err := m.Settings()
 	if err != nil {
-		return nil, err
+		return r, err
 	}
 
 	left := s.Remove(url)
-	if err := s.unsetNetrc(left); err != nil {
-		return nil, fmt.Errorf("change the netrc file: %w", err)
+	r.removeEntries(s, left)
+	r.Changes, err = m.applyAndSave(ctx, s, goEnv, left)
+	return r, err
+}
+
+// removeEntries takes an old login out of its netrc file. A failure is only a note, because the
+// caller revokes that token.
+func (r *Result) removeEntries(s *State, old *Login) {
+	if !old.Netrc {
+		return
 	}
-	return m.applyAndSave(ctx, s, goEnv, left)
+	if err := s.unsetNetrc(old); err != nil {
+		r.Notes = append(r.Notes, fmt.Sprintf("The netrc file still has the old token (%v). "+
+			"Delete its entries for %s with the login modmirror.", err, strings.Join(old.Names(), " and ")))
+		return
+	}
+
+	defaultFile, _ := NetrcFile() // needed only for a login that has not stored its file
+	r.Netrc = cmp.Or(r.Netrc, old.NetrcFile, defaultFile)
 }
 
 func (m Machine) applyAndSave(ctx context.Context, s *State, goEnv map[string]string,

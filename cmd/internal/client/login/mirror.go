@@ -36,6 +36,14 @@ func Status(err error) int {
 	return 0
 }
 
+// isPermanent reports whether err is a response that a retry would not change.
+func isPermanent(err error) bool {
+	status := Status(err)
+	return status >= 300 && status < 500 && status != http.StatusTooManyRequests
+}
+
+var errNoMirror = errors.New("did not return the response of a mirror")
+
 // client does not follow redirects, so that a token is only ever sent to its own mirror.
 var client = &http.Client{
 	Transport:     egress.Checked(nil),
@@ -50,7 +58,8 @@ const (
 
 // Call implements [api.Transport]. It sends the login's token, if any.
 func (l *Login) Call(ctx context.Context, method, path string, body []byte) ([]byte, error) {
-	req, err := http.NewRequestWithContext(ctx, method, l.URL+path, bytes.NewReader(body))
+	name := l.Endpoint()
+	req, err := http.NewRequestWithContext(ctx, method, name+path, bytes.NewReader(body))
 	if err != nil {
 		return nil, err
 	}
@@ -61,15 +70,15 @@ func (l *Login) Call(ctx context.Context, method, path string, body []byte) ([]b
 
 	resp, err := client.Do(req)
 	if e, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
-		return nil, fmt.Errorf("the certificate of %s is not trusted: %w; %s", l.URL, e.Err, egress.CertificateAdvice(err))
+		return nil, fmt.Errorf("the certificate of %s is not trusted: %w; %s", name, e.Err, egress.CertificateAdvice(err))
 	}
 	if err != nil {
-		return nil, fmt.Errorf("no mirror responds at %s: %w", l.URL, err)
+		return nil, fmt.Errorf("no mirror responds at %s: %w", name, err)
 	}
 	defer resp.Body.Close()
 
 	if body, err = io.ReadAll(io.LimitReader(resp.Body, maxResponseBytes)); err != nil {
-		return nil, fmt.Errorf("read the response from %s: %w", l.URL, err)
+		return nil, fmt.Errorf("read the response from %s: %w", name, err)
 	}
 
 	if resp.StatusCode != http.StatusOK {
@@ -77,11 +86,11 @@ func (l *Login) Call(ctx context.Context, method, path string, body []byte) ([]b
 		if to := resp.Header.Get("Location"); to != "" {
 			reason = "it redirects to " + to
 		}
-		return nil, &StatusError{URL: l.URL, Status: resp.StatusCode, Reason: Printable(reason)}
+		return nil, &StatusError{URL: name, Status: resp.StatusCode, Reason: Printable(reason)}
 	}
 
 	if err := json.Unmarshal(body, new(json.RawMessage)); err != nil {
-		return nil, fmt.Errorf("%s%s did not return the response of a mirror: %w", l.URL, path, err)
+		return nil, fmt.Errorf("%s%s %w: %w", name, path, errNoMirror, err)
 	}
 	return body, nil
 }

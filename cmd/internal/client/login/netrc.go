@@ -2,6 +2,7 @@ package login
 
 import (
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -33,40 +34,73 @@ func exists(file string) bool {
 	return err == nil
 }
 
-// setNetrc adds an entry for l at the top of the netrc file, because the first match wins. Existing
-// entries for the host are kept, and take effect again after a logout.
+// setNetrc adds an entry for each name of l at the top of the netrc file, because the first match
+// wins. Existing entries for these hosts are kept, and take effect again after a logout.
 //
-// If withPath is set, the entry includes the mirror's path prefix, which requires Go 1.24 or later.
+// If withPath is set, an entry includes the mirror's path prefix, which requires Go 1.24 or later.
 // Such an entry does not override the credentials for other services on the same host.
-func (s *State) setNetrc(l *Login, withPath bool) (err error) {
-	if l.NetrcFile, err = NetrcFile(); err != nil {
+func (s *State) setNetrc(l *Login, withPath bool) error {
+	file, err := NetrcFile()
+	if err != nil {
 		return err
 	}
-	if l.NetrcFile, err = filepath.Abs(l.NetrcFile); err != nil {
+	if file, err = filepath.Abs(file); err != nil {
 		return err
 	}
-	if !exists(l.NetrcFile) {
-		s.Created = union(s.Created, []string{l.NetrcFile})
+	if err := checkReplaceable(file); err != nil {
+		return err
 	}
 
-	_, machine, _ := strings.Cut(l.URL, "://")
-	if !withPath {
-		machine, _, _ = strings.Cut(machine, "/")
+	var entries []string
+	for _, name := range l.Names() {
+		_, machine, _ := strings.Cut(name, "://")
+		if !withPath {
+			machine, _, _ = strings.Cut(machine, "/")
+		}
+		entries = append(entries, "machine "+machine+" login modmirror password "+l.Token)
 	}
 
-	return editNetrc(l.NetrcFile, func(text string) string {
+	isNew := !exists(file)
+	err = editNetrc(file, func(text string) string {
 		newline := "\n"
 		if strings.Contains(text, "\r\n") {
 			newline = "\r\n"
 		}
-		return "machine " + machine + " login modmirror password " + l.Token + newline + withoutPassword(text, l.Token)
+		return strings.Join(entries, newline) + newline + withoutPassword(text, l.Token)
 	})
+	if err != nil {
+		return err
+	}
+
+	l.NetrcFile = file
+	if isNew {
+		s.Created = union(s.Created, []string{file})
+	}
+	return nil
 }
 
-// unsetNetrc removes the entry that setNetrc wrote, unless the user has changed its password. l may
-// be nil.
+// checkReplaceable refuses the files that a rename would replace against the user's will, such as
+// /dev/null, or a link into a volume that is not mounted.
+func checkReplaceable(file string) error {
+	if _, err := os.Lstat(file); errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+
+	info, err := os.Stat(file)
+	switch {
+	case err != nil:
+		return err
+	case !info.Mode().IsRegular():
+		return fmt.Errorf("%s is not a regular file", file)
+	case info.Mode().Perm()&0o200 == 0:
+		return fmt.Errorf("%s is read-only", file)
+	}
+	return nil
+}
+
+// unsetNetrc removes the entries that setNetrc wrote, unless the user has changed their password.
 func (s *State) unsetNetrc(l *Login) (err error) {
-	if l == nil || !l.Netrc {
+	if !l.Netrc {
 		return nil
 	}
 

@@ -140,6 +140,14 @@ func (s *State) Leftovers(getenv func(string) string) (notes []string) {
 				strings.Join(fallbacks, " and ")))
 	}
 
+	if exported := getenv("GOPROXY"); l.isFirstIn(exported) {
+		isExported := func(name string) bool { return (&Login{URL: name}).isIn(exported) }
+		if missing := slices.DeleteFunc(l.Names(), isExported); len(missing) > 0 {
+			notes = append(notes, fmt.Sprintf("The environment variable GOPROXY lacks %s, so the go command does not "+
+				"fail over to it. Replace the variable in your shell profile: %s", strings.Join(missing, " and "), s.exportProxy()))
+		}
+	}
+
 	for _, other := range s.Logins {
 		if patterns := l.unprotected(other.Private); len(patterns) > 0 && !other.isIn(proxies) {
 			notes = append(notes, fmt.Sprintf("The go command uses one mirror at a time, so %s now comes from its "+

@@ -40,21 +40,12 @@ func (s *State) Plan(goEnv map[string]string, m Machine, left ...*Login) (change
 		original[name] = s.originalOf(name, goEnv[name])
 	}
 
-	// If an earlier login kept the user's GOPROXY list, assume that the list is still needed. The
-	// reason may have been an environment variable, such as GONOSUMDB, that this shell lacks.
-	keptProxies := s.Written["GOPROXY"] == original["GOPROXY"]
+	lastProxies := s.Written["GOPROXY"]
 	s.Original = original
 	s.Written = maps.Clone(original)
 
 	if l := s.current(); l != nil {
-		// If the mirror does not find a module, the go command asks the next proxy in GOPROXY,
-		// which leaks the name. So keep the proxies after the mirror only if the user's other
-		// private modules may come from them.
-		needsOtherProxies := keptProxies || len(l.otherPrivatePatterns(original, m.Getenv)) > 0
-		if !l.isFirstIn(original["GOPROXY"]) || !needsOtherProxies {
-			s.Written["GOPROXY"] = l.URL
-		}
-
+		s.Written["GOPROXY"] = l.proxy() + l.otherProxies(original, lastProxies, m.Getenv)
 		s.updateInherited(l, patternsOf(m.Getenv("GOPRIVATE")))
 		s.planSources(*l, m.Getenv)
 		s.planAuth(m.Helper)
@@ -67,6 +58,26 @@ func (s *State) Plan(goEnv map[string]string, m Machine, left ...*Login) (change
 		}
 	}
 	return changes
+}
+
+// otherProxies returns the end of the user's own GOPROXY that must stay after the mirror's entries.
+// written is the GOPROXY of the last login.
+//
+// If the mirror does not find a module, the go command asks the next proxy, which leaks the name. So
+// these proxies stay only if the user's other private modules may come from them.
+func (l *Login) otherProxies(original map[string]string, written string, getenv func(string) string) string {
+	// A name that the user has taken out of the login is no other proxy.
+	mirror := Login{URL: l.URL, Failover: l.Failover, Listed: union(l.Listed, l.former)}
+	own, rest := mirror.cutOwnEntries(original["GOPROXY"])
+
+	// If an earlier login kept them, assume that they are still needed. The reason may have been an
+	// environment variable, such as GONOSUMDB, that this shell lacks.
+	_, writtenRest := mirror.cutOwnEntries(written)
+	isNeeded := writtenRest == rest || len(l.otherPrivatePatterns(original, getenv)) > 0
+	if own == "" || !isNeeded {
+		return ""
+	}
+	return rest
 }
 
 // originalOf returns the value that a setting would have without any login, given its current
@@ -202,7 +213,7 @@ func (s *State) planAuth(helper string) {
 	case helper == "":
 		s.Written["GOAUTH"] = strings.Join(append(entries, "netrc"), ";")
 	default:
-		// If GOAUTH does not list "netrc", use the helper even with --netrc. Adding that entry
+		// If GOAUTH does not list "netrc", use the helper in any case. Adding that entry
 		// would change which credentials are sent to other hosts.
 		s.Written["GOAUTH"] = strings.Join(union([]string{helper}, slices.DeleteFunc(entries, isHelper)), ";")
 	}

@@ -52,7 +52,7 @@ func (l *Login) SignIn(ctx context.Context, opts SignIn) error {
 
 	device, err := api.StartLogin.Call(ctx, l, request)
 	if s := Status(err); s == http.StatusNotFound || s == http.StatusMethodNotAllowed {
-		return fmt.Errorf("%s offers no login: check the address, or ask its operator for a token (%w)", l.URL, err)
+		return fmt.Errorf("%s offers no login: check the address, or ask its operator for a token (%w)", l.Endpoint(), err)
 	}
 	if err != nil {
 		return err
@@ -92,10 +92,8 @@ func (l *Login) poll(ctx context.Context, code string, interval time.Duration,
 		}
 
 		response, err := api.PollLogin.Call(ctx, l, request)
-		status := Status(err)
-		isPermanentFailure := status >= 300 && status < 500 && status != http.StatusTooManyRequests
 		switch {
-		case isPermanentFailure:
+		case isPermanent(err):
 			return err
 		case err != nil:
 			if ctx.Err() == nil && err.Error() != lastMessage {
@@ -105,7 +103,7 @@ func (l *Login) poll(ctx context.Context, code string, interval time.Duration,
 		case response.State == api.LoginApproved:
 			token := cmp.Or(response.DeviceToken, &api.DeviceToken{}).Secret
 			if token == "" || strings.Contains(token, " ") || Printable(token) != token {
-				return fmt.Errorf("%s sent a malformed token", l.URL)
+				return fmt.Errorf("%s sent a malformed token", l.Endpoint())
 			}
 			if l.Admin && !response.Admin {
 				fmt.Fprintln(out,

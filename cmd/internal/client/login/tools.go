@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"runtime"
 	"strings"
+
+	"modmirror/mirror/base/printable"
 )
 
 // GOPRIVATE also keeps other tools from sending private names to public services. Without it, mise
@@ -37,19 +39,24 @@ func (s *State) ToolAdvice(changes []Change, getenv func(string) string) (notes 
 	_, address, _ := strings.Cut(l.URL, "://")
 	note += fmt.Sprintf("\n  to your editor's settings for gopls: \"linkTarget\": %q", address)
 
-	// Without a token, mise lists versions with the go command, and the mirror stores each of them.
-	return []string{note, "mise and Bazel also need your token in netrc: " + l.URL + "/manual/developers#mise-and-bazel"}
+	// These tools find no netrc entry that has a port or a path. Without a token, mise lists versions
+	// with the go command, and the mirror stores each of them.
+	if l.Netrc && !strings.ContainsAny(address, ":/") {
+		return []string{note}
+	}
+	return []string{note, "mise and Bazel also need an entry in netrc: " + l.URL + "/manual/developers#mise-and-bazel"}
 }
 
 // exportProxy returns the line of a shell profile that puts the login's GOPROXY in the environment.
 func (s *State) exportProxy() string {
-	format, saved := "export GOPROXY=%s", "$(GOPROXY= go env GOPROXY)"
+	own := s.current().proxy()
+	format, quoted, saved := "export GOPROXY=%s", printable.Shell(own), "$(GOPROXY= go env GOPROXY)"
 	if runtime.GOOS == "windows" {
-		format, saved = `$env:GOPROXY = "%s"`, "$($env:GOPROXY = ''; go env GOPROXY)"
+		format, quoted, saved = `$env:GOPROXY = "%s"`, own, "$($env:GOPROXY = ''; go env GOPROXY)"
 	}
 
-	if url := s.current().URL; s.Written["GOPROXY"] == url {
-		return fmt.Sprintf(format, url)
+	if s.Written["GOPROXY"] == own {
+		return fmt.Sprintf(format, quoted)
 	}
 	return fmt.Sprintf(format, saved) // the user's other proxies must stay, and may have passwords
 }

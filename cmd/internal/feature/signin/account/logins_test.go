@@ -176,3 +176,18 @@ func TestFloodDisplacesOnlyItself(t *testing.T) {
 	}
 	p.polls(s, "", "pending")
 }
+
+func TestProbesDoNotUseUpTheLimitOfAnOffice(t *testing.T) {
+	p := newPair(t)
+	for i := range 2 * maxPerClient {
+		s, err := p.home.Start(api.DeviceStart{Probe: true}, netip.Addr{}, "office", "")
+		if err != nil {
+			t.Fatalf("probe %d: %v", i, err)
+		}
+
+		got, err := p.other.Poll(t.Context(), api.DevicePoll{DeviceCode: s.DeviceCode}, "office")
+		if err != nil || got.State != api.LoginPending {
+			t.Fatalf("poll for probe %d: %q, %v, want pending", i, got.State, err)
+		}
+	}
+}

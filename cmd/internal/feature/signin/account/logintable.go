@@ -178,6 +178,9 @@ func (t *loginTable) poll(p api.DevicePoll) (*pendingLogin, api.DeviceState) {
 	switch {
 	case e == nil:
 		return nil, api.LoginExpired
+	case e.Probe && e.state == api.LoginPending:
+		e.state = api.LoginExpired
+		return e, api.LoginPending
 	case e.state != api.LoginApproved:
 		return e, e.state
 	case e.delivering, e.proof != "" && !equal(e.proof, p.Proof):

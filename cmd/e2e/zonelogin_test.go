@@ -1,0 +1,124 @@
+//go:build long
+
+package e2e
+
+import (
+	"encoding/pem"
+	"net/http"
+	"net/http/httptest"
+	"net/url"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"modmirror/cmd/e2e/harness"
+)
+
+func TestLoginSurvivesTheNearestZone(t *testing.T) {
+	t.Parallel()
+	s := harness.NewCompany(t, 0)
+	p := s.Start(s.PrivateFlag())
+	pasted := strings.TrimSpace(s.AddReadToken("dev", harness.CompanyHost))
+
+	// The go command sends tokens over HTTPS only. All of these servers have the same certificate.
+	front := func(p *harness.Process, observe func(*http.Request)) *httptest.Server {
+		target, _ := url.Parse(p.URL)
+		proxy := quietProxy(func() *url.URL { return target })
+		server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			observe(r)
+			proxy.ServeHTTP(w, r)
+		}))
+		t.Cleanup(server.Close)
+		return server
+	}
+	near, far := front(p, func(*http.Request) {}), front(p, func(*http.Request) {})
+	stranger := front(harness.NewCompany(t, 0).Start(), func(r *http.Request) {
+		if r.Header.Get("Authorization") != "" {
+			t.Errorf("another mirror gets a token for %s", r.URL)
+		}
+	})
+	ca := s.Write("ca.pem", string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: near.Certificate().Raw})))
+
+	command := func(name string, args ...string) *exec.Cmd {
+		cmd := exec.CommandContext(t.Context(), name, args...)
+		cmd.Dir, cmd.Env = s.Dir, append(s.Env(), "SSL_CERT_FILE="+ca, "GOFLAGS=-modcacherw")
+		return cmd
+	}
+	run := func(name string, args ...string) string {
+		s.T.Helper()
+		out, err := command(name, args...).CombinedOutput()
+		if err != nil {
+			s.T.Fatalf("%s %q: %v\n%s", name, args, err, out)
+		}
+		return string(out)
+	}
+	logIn := func(args ...string) string {
+		return s.ApproveLogin(command(s.Bin, append([]string{"login", "--no-browser"}, args...)...), p, pasted)
+	}
+	download := func(name string) { run("go", "mod", "download", s.AddPrivate(name).String()) }
+
+	const otherEntry = "machine git.test login me password mine\n"
+	netrc := s.Write(".netrc", otherEntry)
+	s.WantStatus(harness.CompanyLogin(p, pasted), zipAt(s.AddPrivate("check")), http.StatusOK)
+	both := near.URL + "|" + far.URL
+
+	s.Subtest("the helper covers both names, also after a renewal", func(t *testing.T) {
+		logIn(both, "--netrc=false")
+		near.Close()
+		logIn()
+
+		download("plans")
+		if got := harness.ReadFile(t, netrc); got != otherEntry {
+			t.Errorf("netrc has %q, want %q", got, otherEntry)
+		}
+	})
+
+	s.Subtest("another mirror is refused", func(t *testing.T) {
+		out, _ := command(s.Bin, "login", far.URL+"|"+stranger.URL).CombinedOutput()
+		s.WantContains(string(out), "not the same mirror")
+	})
+
+	s.Subtest("a renewal moves a login that has not chosen the helper", func(t *testing.T) {
+		state := harness.ReadFile(t, filepath.Join(s.Dir, storedLogins))
+		s.Write(storedLogins, strings.Replace(state, `"keepsHelper": true`, `"keepsHelper": false`, 1))
+
+		s.WantContains(logIn(), "unset GOAUTH", "Your token is now in "+netrc)
+		s.WantContains(run("go", "env", "GOPROXY"), both+"\n")
+		download("budget")
+		if info, err := os.Stat(netrc); err != nil || info.Mode().Perm() != 0o600 {
+			t.Errorf("netrc: %v, %v, want mode 0600", info, err)
+		}
+	})
+
+	s.Subtest("other commands fail over", func(*testing.T) {
+		s.WantContains(run(s.Bin, "whoami"), near.URL, far.URL, harness.CompanyHost)
+		run(s.Bin, "waiver", "list", "--server", strings.TrimPrefix(far.URL, "https://"))
+	})
+
+	s.Subtest("logout revokes the token", func(t *testing.T) {
+		run(s.Bin, "logout", far.URL)
+
+		if got := harness.ReadFile(t, netrc); got != otherEntry {
+			t.Errorf("netrc has %q, want %q", got, otherEntry)
+		}
+		if list := s.MustRun("token", "list", "--kind", "personal", "--data-dir", s.Data); strings.Contains(list, "dev") {
+			t.Errorf("a token is left:\n%s", list)
+		}
+	})
+
+	s.Subtest("the manual's steps for CI fail over", func(t *testing.T) {
+		var steps string
+		for _, block := range harness.CodeFence.FindAllStringSubmatch(harness.ReadDoc(t, "cluster.md"), -1) {
+			if strings.Contains(block[1], "$MIRROR_TOKEN") {
+				steps = block[1]
+			}
+		}
+		hosts := strings.NewReplacer("goproxy.dc1.example.com", near.Listener.Addr().String(),
+			"goproxy.dc2.example.com", far.Listener.Addr().String())
+
+		run("env", "MIRROR_TOKEN="+pasted, "GOPROXY=off", "GONOPROXY=none", "GONOSUMDB="+harness.CompanyHost,
+			"sh", "-ec", hosts.Replace(steps)+"go mod download "+s.AddPrivate("job").String())
+	})
+}
