@@ -8,12 +8,14 @@ import (
 	"net/http"
 	"os"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/toolchain"
 	"modmirror/mirror/base/report/trace"
 	"modmirror/mirror/base/retry"
 	"modmirror/mirror/fetch/resolve"
@@ -166,7 +168,7 @@ func (m *Mirror) SendError(w http.ResponseWriter, r *http.Request, err error) {
 // omits those that would make the text and its advice too long for the go command to print.
 func (m *Mirror) reasonWithRemedies(r *http.Request, err error, advice string) string {
 	if e, ok := errors.AsType[*artifact.PolicyError](err); ok && artifact.IsCanonical(e.Module) {
-		return e.Explain(m.remedies(r, e.Module, "details and waiver: ")...)
+		return explainRefusal(r, e, m.remedies(r, e.Module, "details and waiver: "))
 	}
 
 	// This size limit, in bytes, leaves space for the request id that follows.
@@ -182,6 +184,29 @@ func (m *Mirror) reasonWithRemedies(r *http.Request, err error, advice string) s
 	return text
 }
 
+// explainRefusal adds the go get command for the newest allowed version to the remedies, if it displaces
+// none of them. "go get -u" is no way out, because it first loads the version that go.mod has.
+func explainRefusal(r *http.Request, e *artifact.PolicyError, remedies []string) string {
+	req, err := artifact.ParseRequest(r.URL.EscapedPath())
+	if err != nil || e.Newest == "" || req.Module.Path == toolchain.Path {
+		return e.Explain(remedies...)
+	}
+
+	command := "run: go get " + req.Module.Path + "@" + e.Newest
+	lines := append(slices.Clone(remedies), command)
+	if last := len(remedies) - 1; last >= 0 && strings.HasPrefix(remedies[last], excludeAdvice) {
+		// The go command shows no further line.
+		lines = append(lines[:last], command+" or, "+remedies[last])
+	}
+
+	if text := e.Explain(lines...); strings.Contains(text, command) {
+		return text
+	}
+	return e.Explain(remedies...)
+}
+
+const excludeAdvice = "if you do not build it: go mod edit -exclude="
+
 // remedies returns a link to the page about a refused version, and advice for "go list -m all". That
 // command requests the info of versions that no build needs, and "go mod tidy" undoes their upgrade.
 func (m *Mirror) remedies(r *http.Request, refused module.Version, linkLabel string) (lines []string) {
@@ -191,7 +216,7 @@ func (m *Mirror) remedies(r *http.Request, refused module.Version, linkLabel str
 
 	req, err := artifact.ParseRequest(r.URL.EscapedPath())
 	if err == nil && req.Kind == artifact.Info && r.Header[artifact.QueryHeader] == nil {
-		lines = append(lines, "if you do not build it: go mod edit -exclude="+req.Module.String())
+		lines = append(lines, excludeAdvice+req.Module.String())
 	}
 	return lines
 }
