@@ -101,7 +101,7 @@ func TestRelicensedModuleIsRefused(t *testing.T) {
 
 	s.Subtest("a fix with a refused licence is no fix", func(*testing.T) {
 		feed := s.Write("feed", advisoryFixedIn(1, v[1]))
-		run("policy", "apply", s.Write("policy.yaml", "rules:\n- {advisories: "+feed+", refuse: fixable}\n"))
+		run("policy", "apply", s.Write("policy.yaml", "rules:\n- {advisories: "+feed+", refuse: fixable}\n"), "--replaces=2")
 		s.WaitStatus(p, zipAt(v[0]), http.StatusForbidden)
 
 		run("policy", "apply", s.Write("policy.yaml", run("policy", "show")+"- licenses: Apache-2.0\n"))

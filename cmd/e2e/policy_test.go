@@ -77,6 +77,10 @@ func TestPolicyWithTheGoCommand(t *testing.T) {
 
 	s.WantContains(runGoGet(s, b, "v1.0.0", "example.com/lib/pkg@v1.0.1"), "succeeded: false", "rule: advisory MAL-2030-1", "reason: steals credentials", "since: 2",
 		"newest allowed version: v1.1.0", "contact: security@example.com")
+	refusal := runGoGet(s, b, "v1.0.1", "-u")
+	s.WantContains(refusal, "succeeded: false", "run: go get ")
+	advised := regexp.MustCompile(`run: go get (\S+)`).FindStringSubmatch(refusal)
+	s.WantContains(runGoGet(s, b, "v1.0.1", advised[1]), "v1.0.1 => v1.1.0\n", "succeeded: true")
 	s.WantContains(runGoGet(s, c, "v1.0.0", "-u"), "v1.0.0 => v1.1.0\n", "succeeded: true")
 	s.WantContains(runGoGet(s, a, "v1.1.0", "example.com/user@v1.0.0"), "succeeded: true")
 	s.WantContains(runGoGet(s, a, "v1.3.0", "."), "succeeded: false", "rule: hold * for 7d", "allowed from: 2")
@@ -151,7 +155,8 @@ func TestPolicyCommandsSayWhatChanges(t *testing.T) {
 
 	both := old.Path + ", " + lib.Path
 	s.Subtest("test names only the new refusals", func(t *testing.T) {
-		wantFailure(s.PolicySite.Cluster.Site, "already refuses all", "policy", "test", denying(old.Path), "--data-dir", s.Data)
+		s.MustRun("policy", "test", denying(old.Path), "--data-dir", s.Data)
+		s.WantContains(says("policy", "test", denying(old.Path)), old.String(), "already refuses all")
 		got, want := says("policy", "test", denying(both)), "are new:\n  "+lib.String()+"\n"
 		if !strings.HasSuffix(got, want) {
 			t.Errorf("got %q, want it to end in %q", got, want)
@@ -161,7 +166,7 @@ func TestPolicyCommandsSayWhatChanges(t *testing.T) {
 	s.Subtest("the advised line keeps a waiver, and opens nothing else", func(t *testing.T) {
 		request := says("waiver", "request", old.String(), "--reason", "urgent")
 		says("waiver", "approve", regexp.MustCompile(`\b[0-9a-f]{8}\b`).FindString(request), "--until", "14d")
-		_, line, _ := strings.Cut(lineWith(t, says("policy", "apply", denying(both)), "withdraws"), "add under waivers: ")
+		_, line, _ := strings.Cut(lineWith(t, says("policy", "apply", denying(both), "--replaces=3"), "withdraws"), "add under waivers: ")
 		s.WaitStatus(p, zipAt(old), 403)
 
 		says("policy", "apply", denying(both+"\nwaivers:\n"+line))
@@ -170,7 +175,7 @@ func TestPolicyCommandsSayWhatChanges(t *testing.T) {
 	})
 
 	s.Subtest("the advice of remove for a package removes only its module", func(t *testing.T) {
-		says("policy", "apply", s.Write("p.yaml", "rules: []"))
+		says("policy", "apply", s.Write("p.yaml", "rules: []"), "--replaces=5")
 		s.WantContains(says("remove", lib.Path+"/weak@"+lib.Version, "--reason", "weak"), "remove "+lib.String()+",")
 		s.WaitStatus(p, zipAt(lib), 200)
 

@@ -4,9 +4,13 @@ package e2e
 
 import (
 	"encoding/json"
+	"fmt"
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"os"
+	"os/exec"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -85,4 +89,53 @@ func TestWaiverCommands(t *testing.T) {
 	}
 	s.MustStop(p)
 	s.WantCleanFsck()
+}
+
+func TestPipelineOfTheManualKeepsWaivers(t *testing.T) {
+	t.Parallel()
+	s := harness.NewCompany(t, 0)
+	lib, banned := s.AddPublic("lib"), s.AddPublic("banned")
+	p := s.Start()
+	operator := func(args ...string) string { return s.MustRun(append(args, "--data-dir", s.Data)...) }
+	s.Write("admin.token", operator("token", "add", "pipeline", "--admin"))
+
+	script := strings.ReplaceAll(runbook(t, "policy.md")[0], "https://goproxy.example.com", p.URL)
+	pipeline := func(rules string) string {
+		s.Write("policy.yaml", "rules:\n"+rules)
+		cmd := exec.CommandContext(t.Context(), "sh", "-c", script+"\necho exit code $?")
+		cmd.Dir = s.Dir
+		cmd.Env = append(s.Env(), "PATH="+filepath.Dir(s.Bin)+string(os.PathListSeparator)+os.Getenv("PATH"))
+		out, _ := cmd.CombinedOutput() // the output has the exit code
+		return string(out)
+	}
+
+	rules := "- deny: " + lib.Path + "\n"
+	s.WantContains(pipeline(rules), "policy 1 is in force", "exit code 0")
+
+	var request api.Waiver
+	if err := json.Unmarshal([]byte(operator("waiver", "request", lib.String(), "--reason=a fix", "--json")), &request); err != nil {
+		t.Fatal(err)
+	}
+	operator("waiver", "approve", request.ID, "--until", "14d")
+	s.WantStatus(p, zipAt(lib), http.StatusOK)
+	s.WantStatus(p, zipAt(banned), http.StatusOK)
+
+	s.Subtest("the second run changes nothing", func(*testing.T) {
+		s.WantContains(pipeline(rules), "policy 2 is unchanged", "exit code 0")
+	})
+
+	s.Subtest("without the flag, the apply fails", func(*testing.T) {
+		out, code := s.Site.RunWithExitCode("policy", "apply", filepath.Join(s.Dir, "policy.yaml"), "--data-dir", s.Data)
+		s.WantContains(fmt.Sprint(out, "exit code ", code), lib.String(), "--keep-waivers", "--replaces 2", "exit code 1")
+	})
+
+	rules += "- deny: " + banned.Path + "\n"
+	s.Subtest("a new refusal stops the pipeline once", func(*testing.T) {
+		s.WantContains(pipeline(rules), "are new:\n  "+banned.String()+"\nexit code 1")
+		operator("policy", "apply", filepath.Join(s.Dir, "policy.yaml"), "--keep-waivers")
+		s.WantContains(pipeline(rules+"- deny: example.com/unused\n"), "policy 4 is in force", "exit code 0")
+	})
+
+	s.WantStatus(p, zipAt(lib), http.StatusOK)
+	s.WantStatus(p, zipAt(banned), http.StatusForbidden)
 }

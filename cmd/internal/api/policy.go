@@ -24,7 +24,10 @@ type PolicyRequest struct {
 	Test          bool   `json:"test,omitzero"`
 	SkipFeedCheck bool   `json:"skipFeedCheck,omitzero"`
 	// Replaces, if set, makes the request fail unless the current policy has this version number.
+	// Without it, the request fails if it would withdraw an approved waiver.
 	Replaces *int64 `json:"replaces,omitempty"`
+	// KeepWaivers adds the approved waivers of the current policy to Text.
+	KeepWaivers bool `json:"keepWaivers,omitzero"`
 }
 
 // Policy is a version of the policy. Version 0 means that none was ever applied.

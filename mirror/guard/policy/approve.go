@@ -71,6 +71,11 @@ var approvedLine = regexp.MustCompile(`^ *- \{module: .*\} # request [0-9a-f]{8}
 // earlier approvals. Other lines are unchanged, unless the waivers use YAML flow style. In that
 // case the whole file is reformatted, keeping its comments.
 func Approve(text string, a Approval, now time.Time) (*Policy, error) {
+	return ApproveAll(text, []Approval{a}, now)
+}
+
+// ApproveAll is like [Approve] for several approvals. Their waivers appear in the given order.
+func ApproveAll(text string, approvals []Approval, now time.Time) (*Policy, error) {
 	if text == "" {
 		text = "rules: []\n"
 	}
@@ -79,9 +84,13 @@ func Approve(text string, a Approval, now time.Time) (*Policy, error) {
 		return nil, err
 	}
 
-	lines := a.Lines()
-	if _, err := Parse([]byte("rules: []\nwaivers:\n" + asList(lines, 0, "\n"))); err != nil {
-		return nil, fmt.Errorf("a waiver cannot name %s: %w", a.Module, err)
+	var lines []string
+	for _, a := range approvals {
+		added := a.Lines()
+		if _, err := Parse([]byte("rules: []\nwaivers:\n" + asList(added, 0, "\n"))); err != nil {
+			return nil, fmt.Errorf("a waiver cannot name %s: %w", a.Module, err)
+		}
+		lines = append(lines, added...)
 	}
 
 	// First try a text edit, which preserves the formatting. Fall back to editing the YAML tree.

@@ -122,17 +122,25 @@ func (p *Policy) Ending(now time.Time, period time.Duration) (ending []Waiver) {
 
 // Waives reports whether all the given rules are waived for a version. The receiver may be nil.
 func (p *Policy) Waives(mv module.Version, keys []string, now time.Time) bool {
-	if p == nil {
-		return false
+	return now.Before(p.WaivedUntil(mv, keys))
+}
+
+// WaivedUntil returns the time until which all the given rules are waived for a version. It is zero
+// if a rule has no waiver. The receiver may be nil.
+func (p *Policy) WaivedUntil(mv module.Version, keys []string) time.Time {
+	if p == nil || len(keys) == 0 {
+		return time.Time{}
 	}
 
-	matches := p.matches(nil, names.Fold(mv.Path), names.Release(mv), noOtherVersion)
-	for _, key := range keys {
-		if !slices.ContainsFunc(matches, func(w ruleEntry) bool { return w.waivesKey(key) && now.Before(w.until) }) {
-			return false
+	ends := make([]time.Time, len(keys))
+	for _, w := range p.matches(nil, names.Fold(mv.Path), names.Release(mv), noOtherVersion) {
+		for i, key := range keys {
+			if w.waivesKey(key) && w.until.After(ends[i]) {
+				ends[i] = w.until
+			}
 		}
 	}
-	return true
+	return slices.MinFunc(ends, time.Time.Compare)
 }
 
 // waives reports whether r is a waiver that covers the given kind of rule or [exactKey]. A waiver

@@ -208,18 +208,17 @@ func (s *Policies) droppedWaiverWarnings(ctx context.Context, current, next *pol
 	}
 
 	for _, w := range all {
-		if !now.Before(w.Until) || !current.Waives(w.Module, w.Rules, now) {
-			continue
-		}
-
-		if !next.Waives(w.Module, w.Rules, now) {
+		if left, ok := withdrawal(w, current, next, now); ok {
 			// On error, the suggested policy line just lacks the module's alias, and is still
 			// useful.
-			a, _ := s.approvalOf(ctx, w)
+			a, _ := s.approvalOf(ctx, left)
 			for _, line := range a.Lines() {
 				warnings = append(warnings, fmt.Sprintf("this file withdraws the waiver for %s that %s approved; "+
 					"to keep it, add under waivers: - %s", w.Module, w.By, line))
 			}
+			continue
+		}
+		if !now.Before(w.Until) || !current.Waives(w.Module, w.Rules, now) {
 			continue
 		}
 
