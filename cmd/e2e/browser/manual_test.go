@@ -34,7 +34,7 @@ func TestBrowserManual(t *testing.T) {
 
 	for query, first := range map[string]string{"diff": "developers#compare-versions", "dependents": "developers#find-dependents"} {
 		b.open(url + "/manual/search?q=" + query)
-		eval[bool](b, `document.querySelector(".matches li a").click(), true`)
+		eval[bool](b, `document.querySelector(".matches h2 a").click(), true`)
 		arrives(first)
 	}
 }
