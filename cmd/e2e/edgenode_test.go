@@ -151,8 +151,9 @@ func TestEdgeRights(t *testing.T) {
 		t.Error("the edge has dropped a zip that it may hold")
 	}
 
+	o.runAtCentre("token", "revoke", "office") // no edge would confirm a change with this token
 	o.runAtCentre("token", "revoke", "team")
-	o.WaitStatus(member, zipAt(kept), http.StatusUnauthorized)
+	o.WantStatus(member, zipAt(kept), http.StatusUnauthorized)
 	o.runAtCentre("token", "revoke", "smaller")
 	o.WaitStatus(edge, zipAt(open), http.StatusServiceUnavailable)
 	o.WantResponse(all, zipAt(kept), http.StatusServiceUnavailable, "the token of this edge")
