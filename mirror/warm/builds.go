@@ -31,7 +31,7 @@ func (r *run) addBuild(ctx context.Context, b *modlist.Build) error {
 		}
 		r.selected[mv] = true
 	}
-	if len(r.selected) > maxVersions {
+	if len(r.selected) > MaxVersions {
 		return errTooManyVersions
 	}
 

@@ -26,7 +26,7 @@ func (r *run) addToolchains(ctx context.Context) (err error) {
 		}
 		return nil
 	}
-	if (len(r.List.Toolchains)+len(r.minimumGo))*len(r.Platforms) > maxVersions {
+	if (len(r.List.Toolchains)+len(r.minimumGo))*len(r.Platforms) > MaxVersions {
 		return errTooManyVersions
 	}
 

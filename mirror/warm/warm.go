@@ -35,10 +35,10 @@ import (
 // DefaultJobs is the default number of versions to fetch concurrently.
 const DefaultJobs = 16
 
-// maxVersions is the maximum number of versions in one run.
-const maxVersions = 100_000
+// MaxVersions is the maximum number of versions in one run.
+const MaxVersions = 100_000
 
-var errTooManyVersions = fmt.Errorf("the input needs more than %d versions; split it", maxVersions)
+var errTooManyVersions = fmt.Errorf("the input needs more than %d versions; split it", MaxVersions)
 
 // Config describes a run.
 type Config struct {
@@ -176,7 +176,7 @@ func (r *run) forEach(parent context.Context, versions []module.Version,
 		}
 	}
 
-	if len(r.items) > maxVersions {
+	if len(r.items) > MaxVersions {
 		return errTooManyVersions
 	}
 	added := max(len(r.items)-r.chargedItems, 0)

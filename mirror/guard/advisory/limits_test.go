@@ -51,6 +51,20 @@ func TestCostlyFeeds(t *testing.T) {
 	}
 }
 
+// The first file is malformed, so an attempt to read it would give another error.
+func TestOversizedZipIsRefusedUnread(t *testing.T) {
+	var b bytes.Buffer
+	z := zip.NewWriter(&b)
+	for i := range 40 {
+		z.CreateRaw(&zip.FileHeader{Name: fmt.Sprint(i, ".json"), Method: zip.Deflate, UncompressedSize64: 1 << 30})
+	}
+	z.Close()
+
+	if _, err := parse(t, b.String()); err == nil || !strings.Contains(err.Error(), "more than 4 GiB unpacked") {
+		t.Errorf("got %v, want the limit", err)
+	}
+}
+
 // More than 65,535 files make a zip64 archive.
 func TestZipWithManyFiles(t *testing.T) {
 	var b bytes.Buffer

@@ -77,10 +77,13 @@ func readFile(ctx context.Context, name string) (*Index, error) {
 // readZip adds the entries of all JSON files in a zip. If the zip is a Go vulnerability database, x
 // also keeps a copy of it.
 func (x *Index) readZip(ctx context.Context, r *io.SectionReader) error {
+	if err := checkUnpackedSize(r); err != nil {
+		return err
+	}
+
 	var (
 		u        unpacker
 		buffer   = bufio.NewReader(nil)
-		unpacked int64
 		isVulnDB bool
 		root     string // the directory of the database in the zip
 	)
@@ -92,12 +95,6 @@ func (x *Index) readZip(ctx context.Context, r *io.SectionReader) error {
 			isVulnDB, root = true, dir
 		}
 
-		// Charge each file at least its compressed size. In a crafted zip, many files can point to
-		// the same long stream, which takes time to read even if it decompresses to nothing.
-		unpacked += min(max(m.size, m.compressedSize), maxUnpacked)
-		if unpacked >= maxUnpacked {
-			return fmt.Errorf("more than %d GiB unpacked: %w", maxUnpacked>>30, errTooLarge)
-		}
 		if !isJSON(name) {
 			return ctx.Err()
 		}
@@ -117,6 +114,20 @@ func (x *Index) readZip(ctx context.Context, r *io.SectionReader) error {
 	}
 
 	return x.keepVulnDB(r, root)
+}
+
+// checkUnpackedSize reads only the directory of a zip, so that an oversized feed is refused at once.
+func checkUnpackedSize(r *io.SectionReader) error {
+	var unpacked int64
+	return walkZip(r, func(_ string, m member) error {
+		// Charge each file at least its compressed size. In a crafted zip, many files can point to
+		// the same long stream, which takes time to read even if it decompresses to nothing.
+		unpacked += min(max(m.size, m.compressedSize), maxUnpacked)
+		if unpacked >= maxUnpacked {
+			return fmt.Errorf("more than %d GiB unpacked: %w", maxUnpacked>>30, errTooLarge)
+		}
+		return nil
+	})
 }
 
 // cleanName returns the name of a file in a zip as an absolute path with slashes.

@@ -40,6 +40,8 @@ type List struct {
 	// Origins has the strongest reason for each element of Toolchains.
 	Origins map[string]Origin
 
+	// MaxVersions ends the reading of an input that has more versions. Zero means no limit.
+	MaxVersions int
 	// Skip is called with the error for each unreadable file or line, after which reading
 	// continues. If Skip is nil, reading stops at the first error.
 	Skip func(error)

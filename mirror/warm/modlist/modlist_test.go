@@ -88,3 +88,18 @@ func FuzzParseModList(f *testing.F) {
 		}
 	})
 }
+
+func TestReadingEndsAtTheLimit(t *testing.T) {
+	for _, suffix := range []string{hash, "\n"} {
+		var input string
+		for _, name := range strings.Fields("a b c d e") {
+			input += name + ".example v1.0.0" + suffix
+		}
+
+		l := List{MaxVersions: 2, Skip: func(error) {}}
+		err := l.Parse("in", []byte(input))
+		if err == nil || !strings.Contains(err.Error(), "in:3: the input has more than 2 versions") || len(l.Versions) != 3 {
+			t.Errorf("got %v after %d versions, want the limit after 3", err, len(l.Versions))
+		}
+	}
+}

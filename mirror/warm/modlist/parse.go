@@ -119,7 +119,11 @@ func (l *List) parseLines(name, dir string, lines []string) error {
 }
 
 // skipLine is [List.skipOrFail] for the error, if any, of the line at where.
+// It fails if that line has exceeded [List.MaxVersions].
 func (l *List) skipLine(where string, err error) error {
+	if l.MaxVersions > 0 && len(l.Versions) > l.MaxVersions {
+		return fmt.Errorf("%s: the input has more than %d versions; split it", where, l.MaxVersions)
+	}
 	if err == nil {
 		return nil
 	}

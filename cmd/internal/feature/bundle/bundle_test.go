@@ -145,7 +145,8 @@ func TestForeignEntryRefusesTheBundle(t *testing.T) {
 		"not a regular file":    {withoutLast, tar.Header{Name: "example.com/m/@latest", Typeflag: tar.TypeLink, Linkname: "CONTENTS"}},
 		"twice":                 {end, tar.Header{Name: "example.com/m/@latest", Size: 21}},
 		"bytes instead of 21":   {withoutLast, tar.Header{Name: "example.com/m/@latest", Size: 1 << 50}},
-		"instead of CONTENTS":   {0, tar.Header{Name: ContentsName, Size: 1 << 50}},
+		"instead of CONTENTS":   {0, tar.Header{Name: "README"}},
+		"the limit of 64MiB":    {0, tar.Header{Name: ContentsName, Size: 1 << 50}},
 		`"CONTENTS" is not lis`: {end, tar.Header{Name: ContentsName}},
 	} {
 		out := bytes.NewBuffer(bytes.Clone(archive[:tt.at]))

@@ -48,6 +48,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/units"
 )
 
 // The first two files of a bundle. They are the only ones that CONTENTS does not list.
@@ -213,7 +214,7 @@ func (c *Contents) parseFile(line []byte) (f File, err error) {
 
 	p, err := ParseName(f.Name, c.Databases)
 	if err == nil && f.Size > p.maxSize() {
-		err = fmt.Errorf("such a file has at most %d bytes", p.maxSize())
+		err = fmt.Errorf("the file is larger than the limit of %s", units.FormatSize(p.maxSize()))
 	}
 	return f, err
 }

@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/mod/sumdb/note"
 
+	"modmirror/mirror/base/units"
 	"modmirror/mirror/remote/rules"
 )
 
@@ -103,8 +104,12 @@ func readEntry(t *tar.Reader, name string, limit int64, read func() error) error
 	if err != nil {
 		return damaged(err)
 	}
-	if h.Name != name || h.Typeflag != tar.TypeReg || h.Size > limit {
-		return fmt.Errorf("it has the entry %.200q of %d bytes instead of %s", h.Name, h.Size, name)
+	if h.Name != name || h.Typeflag != tar.TypeReg {
+		return fmt.Errorf("it has the entry %.200q instead of %s", h.Name, name)
+	}
+	if h.Size > limit {
+		return fmt.Errorf("its %s is larger than the limit of %s, so modmirror export did not write this file",
+			name, units.FormatSize(limit))
 	}
 
 	readErr := read()
