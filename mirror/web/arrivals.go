@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"net/http"
-	"slices"
 	"strings"
 	"sync"
 
@@ -54,7 +53,7 @@ type arrivals struct {
 const maxCheapBacklog = 500
 
 // current reads the catalog's new changes, and then returns the private and the public modules,
-// newest first. After an error, the next call resumes where this one stopped.
+// in any order. After an error, the next call resumes where this one stopped.
 func (a *arrivals) current(r *http.Request, c Config) (private, public []arrival, err error) {
 	ctx := r.Context()
 	if a.backlog(c.Source.Position()) > maxCheapBacklog {
@@ -71,7 +70,7 @@ func (a *arrivals) current(r *http.Request, c Config) (private, public []arrival
 	if err := a.catchUp(ctx, c); err != nil {
 		return nil, nil, err
 	}
-	return sortedArrivals(a.private, removed), sortedArrivals(a.public, removed), nil
+	return remainingArrivals(a.private, removed), remainingArrivals(a.public, removed), nil
 }
 
 // backlog returns how many catalog changes before position have not been read yet.
@@ -81,9 +80,9 @@ func (a *arrivals) backlog(position int64) int64 {
 	return position - a.next
 }
 
-// sortedArrivals returns the modules, newest first. Removed versions do not count, so a module
-// without any other is left out.
-func sortedArrivals(modules map[string]*trackedModule, removed map[module.Version]bool) []arrival {
+// remainingArrivals returns the modules without their removed versions. A module that has no other
+// version is left out.
+func remainingArrivals(modules map[string]*trackedModule, removed map[module.Version]bool) []arrival {
 	removedByPath := map[string][]string{}
 	for mv := range removed {
 		removedByPath[mv.Path] = append(removedByPath[mv.Path], mv.Version)
@@ -101,8 +100,6 @@ func sortedArrivals(modules map[string]*trackedModule, removed map[module.Versio
 			list = append(list, a)
 		}
 	}
-
-	slices.SortFunc(list, newestFirst)
 	return list
 }
 

@@ -84,6 +84,8 @@ func (p *Page) addModules(r *http.Request, h *homePage) error {
 	if err != nil {
 		return err
 	}
+
+	slices.SortFunc(own, newestFirst)
 	if err := p.addPrivateModules(r, h, own); err != nil {
 		return err
 	}

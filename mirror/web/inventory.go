@@ -13,7 +13,7 @@ func (p *Page) Inventory(r *http.Request) (stored.Inventory, error) {
 	return p.inventoryOf(r, slices.Concat(own, public)), err
 }
 
-// visibleModules returns the private and public modules that the client may see, newest first.
+// visibleModules returns the private and public modules that the client may see, in any order.
 func (p *Page) visibleModules(r *http.Request) (own, public []arrival, err error) {
 	own, public, err = p.arrivals.current(r, p.config)
 

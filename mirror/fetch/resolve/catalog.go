@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"time"
 
 	"golang.org/x/mod/module"
 
@@ -109,6 +110,19 @@ func (c Catalog) InfoOf(ctx context.Context, mv module.Version) *Answer {
 		info.Time = at
 	}
 	return NewInfo(info)
+}
+
+// TimeOf returns the time in the result of [Catalog.InfoOf], given the manifest of mv or a zero one.
+func (c Catalog) TimeOf(ctx context.Context, mv module.Version, man artifact.Manifest) time.Time {
+	if !man.Info.IsZero() {
+		body, _ := c.Inline(ctx, man, artifact.Info) // a request for a damaged info repairs it
+		if info, err := artifact.ParseInfo(body); err == nil {
+			return info.Time
+		}
+	}
+
+	at, _ := module.PseudoVersionTime(mv.Version) // zero for a tag
+	return at
 }
 
 // Info returns the published info of mv, or nil.

@@ -9,6 +9,7 @@ import (
 	"golang.org/x/mod/module"
 	"golang.org/x/mod/semver"
 
+	"modmirror/mirror/artifact"
 	"modmirror/mirror/artifact/gomod"
 	"modmirror/mirror/base/printable"
 	"modmirror/mirror/fetch/choose"
@@ -43,27 +44,31 @@ func (n *Notices) Retraction(version string) (reason string, ok bool) {
 	return "", true
 }
 
-// noticesOf returns the notices of a module, from the go.mod files that from names.
-func (s *Modules) noticesOf(r *http.Request, path string, from choose.PageVersions) *Notices {
-	n := *s.noticesIn(r, module.Version{Path: path, Version: from.Retracting})
+// noticesOf returns the notices of a module, from the go.mod files that from names. Mostly, that is
+// the one of the manifest that the caller has read already.
+func (s *Modules) noticesOf(r *http.Request, path string, from choose.PageVersions, known artifact.Manifest) *Notices {
+	n := *s.noticesIn(r, module.Version{Path: path, Version: from.Retracting}, known)
 	if from.Deprecating != from.Retracting {
-		n.Deprecated = s.noticesIn(r, module.Version{Path: path, Version: from.Deprecating}).Deprecated
+		n.Deprecated = s.noticesIn(r, module.Version{Path: path, Version: from.Deprecating}, known).Deprecated
 	}
 	return &n
 }
 
 // noticesIn returns the deprecation and retractions in the go.mod of mv, and caches them under that
 // file's digest. If mv has no version, or the file cannot be read, the result is empty.
-func (s *Modules) noticesIn(r *http.Request, mv module.Version) *Notices {
+func (s *Modules) noticesIn(r *http.Request, mv module.Version, known artifact.Manifest) *Notices {
 	if mv.Version == "" {
 		return new(Notices)
 	}
-	status, err := s.Status(r, mv)
-	if err != nil {
-		return new(Notices)
-	}
 
-	goMod := status.Mod.Digest
+	goMod := known.Mod.Digest
+	if known.Module != mv {
+		status, err := s.Status(r, mv)
+		if err != nil {
+			return new(Notices)
+		}
+		goMod = status.Mod.Digest
+	}
 	if n, ok := s.notices.Get(goMod); ok {
 		return n
 	}
