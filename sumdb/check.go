@@ -118,6 +118,21 @@ func CheckOffline(store *TileStore, head tlog.Tree, r artifact.Record) error {
 	return r.Check(head.Hash)
 }
 
+// CheckAllOffline is [CheckOffline] for many records, and returns the error of each. If all are
+// valid, it hashes each tile only once. It does not check the proofs that the records carry.
+func CheckAllOffline(store *TileStore, head tlog.Tree, records []artifact.Record) []error {
+	errs := make([]error, len(records))
+	tiles := tlog.TileHashReader(head, tileFunc((&storeReader{store: store}).tile))
+	if checkRecords(head, tiles, records, artifact.ErrVerification) == nil {
+		return errs
+	}
+
+	for i, r := range records {
+		errs[i] = CheckOffline(store, head, r)
+	}
+	return errs
+}
+
 // storeReader reads tiles only from a store.
 type storeReader struct {
 	store *TileStore

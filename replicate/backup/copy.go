@@ -157,7 +157,13 @@ type blobTarget interface {
 
 // fillStore copies the blobs that store lacks. If it returns nil, all blobs are durable.
 func (c *copier) fillStore(ctx context.Context, store *store.Store, blobs *blobList) error {
-	if err := c.copyAll(ctx, storeTarget{copier: c, store: store}, blobs); err != nil {
+	to := storeTarget{copier: c, store: store, wasEmpty: true}
+	for range store.All() {
+		to.wasEmpty = false
+		break
+	}
+
+	if err := c.copyAll(ctx, to, blobs); err != nil {
 		return err
 	}
 	return store.SyncPlaced()
@@ -167,17 +173,37 @@ func (c *copier) fillStore(ctx context.Context, store *store.Store, blobs *blobL
 func (c *copier) copyAll(ctx context.Context, to blobTarget, blobs *blobList) error {
 	c.progress.Stage("blobs", blobs.sum.Files)
 	g, groupCtx := errgroup.WithContext(ctx)
-	g.SetLimit(c.workers())
 
-	for b, err := range blobs.all() {
-		if err != nil {
-			return errors.Join(err, g.Wait())
-		}
-		if groupCtx.Err() != nil {
-			break
-		}
-		g.Go(func() error { return c.copyOne(groupCtx, to, b) })
+	// A goroutine for each blob would have to grow its stack each time.
+	queue := make(chan listedBlob, c.workers())
+	for range c.workers() {
+		g.Go(func() error {
+			for b := range queue {
+				if groupCtx.Err() != nil {
+					return nil
+				}
+				if err := c.copyOne(groupCtx, to, b); err != nil {
+					return err
+				}
+			}
+			return nil
+		})
 	}
+
+	g.Go(func() error {
+		defer close(queue)
+		for b, err := range blobs.all() {
+			if err != nil {
+				return err
+			}
+			select {
+			case queue <- b:
+			case <-groupCtx.Done():
+				return nil
+			}
+		}
+		return nil
+	})
 
 	if err := g.Wait(); err != nil {
 		return err
@@ -213,12 +239,13 @@ func (c *copier) copyOne(ctx context.Context, to blobTarget, b listedBlob) error
 
 // storeTarget adapts a store to [blobTarget]. The caller must sync the new blobs to disk.
 type storeTarget struct {
-	copier *copier
-	store  *store.Store
+	copier   *copier
+	store    *store.Store
+	wasEmpty bool // before the copy, so no blob needs to be looked up
 }
 
 func (t storeTarget) has(ctx context.Context, b listedBlob) (found bool, damage, err error) {
-	found = t.store.Has(b.ref)
+	found = !t.wasEmpty && t.store.Has(b.ref)
 	if !found || !t.copier.verify {
 		return found, nil, nil
 	}

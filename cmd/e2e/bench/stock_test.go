@@ -35,16 +35,26 @@ import (
 // typical sizes. Each has an info, a go.mod and a zip. Their records are appended to db.
 func stockUsual(t *testing.T, dir string, db *sumdbtest.Database, number int) {
 	t.Helper()
+	stockWith(t, dir, db, number, newZipPool().zip)
+}
+
+// zipMaker makes the zip of the i-th version, and its h1.
+type zipMaker func(m module.Version, i int) ([]byte, string, error)
+
+// stockWith is stockUsual with other zips.
+func stockWith(t *testing.T, dir string, db *sumdbtest.Database, number int, makeZip zipMaker) {
+	t.Helper()
 	n, err := replicate.Open(t.Context(), replicate.Config{Dir: dir})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer func() { report(t, n.Close()) }()
-	zips, err := writeZips(dir, number)
+	zips, err := writeZips(dir, number, makeZip)
 	if err != nil {
 		t.Fatal(err)
 	}
 	mod := func(i int) []byte { return modOf(usualVersion(i), i) }
+	first := db.Size()
 	for i := range number {
 		db.Add(usualVersion(i), zips[i].sum, mirrortest.ModSum(mod(i)))
 	}
@@ -60,9 +70,9 @@ func stockUsual(t *testing.T, dir string, db *sumdbtest.Database, number int) {
 		var ps []artifact.Publication
 		for _, z := range part {
 			i := len(records)
-			m := usualVersion(i)
+			m, id := usualVersion(i), first+int64(i)
 			text := sumdbtest.Text(m, z.sum, mirrortest.ModSum(mod(i)))
-			r := artifact.Record{Database: db.Name(), ID: int64(i), Text: []byte(text), TreeSize: size, Proof: db.Prove(size, int64(i))}
+			r := artifact.Record{Database: db.Name(), ID: id, Text: []byte(text), TreeSize: size, Proof: db.Prove(size, id)}
 			man, err := artifact.NewManifest(m, r)
 			if err != nil {
 				t.Fatal(err)
@@ -122,7 +132,7 @@ type usualZip struct {
 
 // writeZips writes number zips directly into the store below dir. An fsync for each of them would
 // be slow, and is not part of the measurement.
-func writeZips(dir string, number int) ([]usualZip, error) {
+func writeZips(dir string, number int, makeZip zipMaker) ([]usualZip, error) {
 	s, err := store.Open(dir) // makes the directories
 	if err != nil {
 		return nil, err
@@ -136,12 +146,12 @@ func writeZips(dir string, number int) ([]usualZip, error) {
 			return nil, err
 		}
 	}
-	pool, out := newZipPool(), make([]usualZip, number)
+	out := make([]usualZip, number)
 	var g errgroup.Group
 	g.SetLimit(4)
 	for i := range number {
 		g.Go(func() error {
-			b, sum, err := pool.zip(usualVersion(i), i)
+			b, sum, err := makeZip(usualVersion(i), i)
 			if err != nil {
 				return err
 			}
@@ -200,6 +210,11 @@ func pack(raw []byte) packedFile {
 func (pool zipPool) zip(m module.Version, i int) ([]byte, string, error) {
 	r := rand.New(rand.NewPCG(5, uint64(i)))
 	return pool.zipOfSize(r, m, i, min(int(math.Exp(9.9+1.35*r.NormFloat64())), 20<<20))
+}
+
+// zipOfMod makes a zip that has only the go.mod.
+func zipOfMod(m module.Version, i int) ([]byte, string, error) {
+	return zipPool(nil).zipOfSize(nil, m, i, -1)
 }
 
 // zipOfSize is zip with a given least size.
