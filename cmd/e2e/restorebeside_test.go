@@ -3,7 +3,6 @@
 package e2e
 
 import (
-	"net/http"
 	"path/filepath"
 	"testing"
 
@@ -12,15 +11,15 @@ import (
 
 func TestRestoreBesideRunningNodeKeepsItsRevocations(t *testing.T) {
 	t.Parallel()
-	s := harness.NewSite(t)
-	s.AddTestModules()
-	p := s.Start()
-	s.WantStatus(p, "/example.com/hello/@v/v1.0.0.mod", http.StatusOK)
-	s.MustRun("token", "add", "leaked", "--read", "github.com/acme", "--data-dir", s.Data)
-	s.MustRun("backup", "backup.tar", "--data-dir", s.Data)
-	s.MustRun("token", "revoke", "leaked", "--data-dir", s.Data)
+	s := harness.PolicySite{Cluster: harness.NewCluster(t, 3)}
+	s.StartNodes()
+	s.WaitVoters(3)
+	node, backup := s.WaitLeader(), filepath.Join(s.Dir, "backup.tar")
+	s.MustRun(s.ArgsFor(node, "token", "add", "leaked", "--read", "github.com/acme")...)
+	s.MustRun(s.ArgsFor(node, "backup", backup)...)
+	s.MustRun(s.ArgsFor(node, "token", "revoke", "leaked")...)
 
-	out := s.MustRun(restoreArgs(s, "backup.tar", filepath.Join(s.Dir, "beside"))...)
+	out := s.MustRun(restoreArgs(s.Cluster.Site, backup, t.TempDir(), "--cluster-token-file", s.Token)...)
 	if !harness.HasLine(out, "kept from node", "token revoked: leaked") {
 		t.Errorf("the restore does not keep the revocation:\n%s", out)
 	}
