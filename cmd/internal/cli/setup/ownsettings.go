@@ -19,6 +19,9 @@ import (
 
 const ownHeading = "\n# This machine, from \"modmirror install\".\n"
 
+// firstOwnLines finds the machine's own settings in a file from which a tool has stripped comments.
+var firstOwnLines = config.LazyRegexp(`(?m)^node-id:.*\n+advertise:`)
+
 // installedSettings is the settings file on the machine. It may be missing or invalid.
 type installedSettings struct {
 	values  settingValues // of the whole file; if that is no YAML, only of own
@@ -31,6 +34,8 @@ func (m *Machine) readSettings() (s installedSettings) {
 	text, _ := readText(m.path(settingsName)) // plan reports a file that it cannot read
 	if _, own, ok := strings.CutLast(text, ownHeading); ok {
 		s.own = own
+	} else if at := firstOwnLines().FindStringIndex(text); at != nil {
+		s.own = text[at[0]:]
 	}
 
 	s.values = valuesOf(text)

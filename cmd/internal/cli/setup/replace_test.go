@@ -263,6 +263,9 @@ func TestMachineKeepsItsOwnSettings(t *testing.T) {
 	a.opts.Zone = ""
 	wantFiles(t, "a rerun", a.install(dir))
 
+	replaceIn(t, a.path(settingsName), ownHeading, "")
+	wantFiles(t, "a rerun without the heading", a.install(dir))
+
 	a.cluster.Addresses = []string{"d.example.com:3001"}
 	a.install(dir)
 	want("after a new member", "dc1")
