@@ -5,6 +5,11 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/guard/policy"
 )
 
 func TestWithJoin(t *testing.T) {
@@ -85,5 +90,21 @@ func TestRerunNamesAnEditedPolicy(t *testing.T) {
 	a.cluster.EarlierPolicies = []string{"rules: []\n"}
 	if done := a.install(dir); len(done.Warnings) > 0 || !done.OldPolicy {
 		t.Errorf("with a policy that the cluster has replaced: %+v", done)
+	}
+}
+
+func TestApprovedWaiverLeavesThePolicyApplied(t *testing.T) {
+	t.Parallel()
+	dir, a := newSetup(t, answers(t, threeNodes)), newMachine(t, "a")
+	approval := policy.Approval{ID: "0123abcd", Module: module.Version{Path: "example.com/m", Version: "v1.0.0"},
+		Rules: []string{"deny"}, Until: time.Now().Add(time.Hour), Owner: "me", Reason: "needed"}
+
+	const rules = "rules: [{deny: example.com/m, reason: old}]\n"
+	for _, file := range []string{rules, rules + "waivers: []\n"} {
+		write(t, filepath.Join(dir, policyName), file)
+		a.cluster.Policy = must(policy.Approve(file, approval, time.Now())).Text
+		if done := a.install(dir); len(done.Warnings) > 0 || done.OldPolicy {
+			t.Errorf("with the policy\n%s\ngot %+v, want no remark", a.cluster.Policy, done)
+		}
 	}
 }
