@@ -32,8 +32,13 @@ var ErrLicenceUnread = errors.New("the licence is not known")
 // lookUp is true, it queries remote hosts for versions that fix the zip's vulnerabilities, and
 // reads the zip's licence. The error may be [ErrLicenceUnread].
 func (t Trial) Rule(ctx context.Context, mv module.Version, lookUp bool) (string, error) {
-	o, err := t.guard.originOf(ctx, mv)
-	for _, name := range pathAndAlias(mv.Path, o.alias) {
+	var alias Alias
+	var err error
+	if t.guard.config.Private.IsConfigured(mv.Path) { // only a private version has an alias
+		alias, err = t.guard.AliasOf(ctx, mv)
+	}
+
+	for _, name := range pathAndAlias(mv.Path, alias) {
 		if err == nil {
 			err = t.check(ctx, mv, name, lookUp)
 		}
@@ -69,8 +74,10 @@ func (t Trial) check(ctx context.Context, mv module.Version, name string, lookUp
 	if err := m.checkFlaws(ctx, Question{Version: mv.Version, Zip: true, LookUp: lookUp}, ruling.flaws); err != nil {
 		return err
 	}
-	if _, err := onlyRules.searchCommit(ctx, Question{Version: mv.Version}); err != nil {
-		return err
+	if len(m.deniedVersions) > 0 || m.mayInherit(mv.Version) { // the search reads the .info
+		if _, err := onlyRules.searchCommit(ctx, Question{Version: mv.Version}); err != nil {
+			return err
+		}
 	}
 
 	if lookUp {
