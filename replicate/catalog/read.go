@@ -216,11 +216,8 @@ func (c *Reader) Manifests(ctx context.Context) iter.Seq2[artifact.Manifest, err
 func (c *Reader) ManifestsAfter(ctx context.Context, after module.Version) iter.Seq2[artifact.Manifest, error] {
 	start := []byte(after.String())
 	return walkAfter(ctx, c, bucketManifests, nil, start, func(tx Tx, k, v []byte) (artifact.Manifest, bool, error) {
-		row, err := parseManifestRow(v)
-		if err != nil {
-			return artifact.Manifest{}, false, damaged(err, "catalog row %q", k)
-		}
-		return row.Manifest, tx.get(bucketRemovals, k) == nil && tx.Accepts(c.accepted, row.Record.Database) == nil, nil
+		row, ok, err := c.listedRow(tx, k, v)
+		return row.Manifest, ok, err
 	})
 }
 

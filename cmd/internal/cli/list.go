@@ -37,9 +37,13 @@ edge, or "-" if there was none within --ledger-keep.
 LICENCES are those of the public versions. A large mirror may have zips that it has not read yet;
 --licenses reads them all, which is needed only once.
 
+--since shows what is new: a row for each version whose first file was stored in that period, with the
+day (UTC) in FIRST STORED. A later zip does not make a version new again.
+
 If LAST USE may be out of date, such as when a node is down, list says why and exits with 1.`,
 		Example: `  modmirror list
   modmirror list --sort size | head
+  modmirror list --since 7d
   modmirror list 'golang.org/x/net@<v0.30.0' --versions
   modmirror list --versions --licenses --json`,
 		Args: cobra.MaximumNArgs(1),
@@ -48,6 +52,8 @@ If LAST USE may be out of date, such as when a node is down, list says why and e
 	target := client.TargetFlags(cmd)
 	perVersion := cmd.Flags().Bool("versions", false, "print a row for each version")
 	allLicences := cmd.Flags().Bool("licenses", false, "wait until the licence of every stored zip is known")
+	since := cmd.Flags().String("since", "",
+		"only versions first stored from this `time` on: a date in UTC, an RFC 3339 time, or an age such as 7d")
 	order := cmd.Flags().String("sort", "name", "`name|size|use`: by path, largest first, or most recently used first")
 	out := outputFlag(cmd)
 
@@ -56,8 +62,13 @@ If LAST USE may be out of date, such as when a node is down, list says why and e
 		if compare == nil {
 			return config.Errorf("--sort %q: want name, size or use", *order)
 		}
-		query := api.ModuleQuery{Match: patternArg(args), Versions: strconv.FormatBool(*perVersion)}
+		*perVersion = *perVersion || *since != ""
+		query := api.ModuleQuery{Match: patternArg(args), Versions: strconv.FormatBool(*perVersion), Since: *since}
 		query.Licences = strconv.FormatBool(*allLicences)
+		if _, err := query.SinceTime(time.Now()); err != nil {
+			return config.Errorf("--%v", err)
+		}
+
 		word := ""
 		if !strings.ContainsAny(query.Match, "./*?[@,") {
 			word, query.Match = strings.ToLower(query.Match), ""
@@ -81,10 +92,13 @@ If LAST USE may be out of date, such as when a node is down, list says why and e
 			if !*allLicences {
 				optional = append(optional, "licences")
 			}
-			return printModules(w, list.Modules, *perVersion, terminalWidth(cmd), optional)
+			return printModules(w, list, *perVersion, terminalWidth(cmd), optional)
 		})
 		if !out.asJSON { // on standard error, so that a pipe gets only the table
-			fmt.Fprintln(cmd.ErrOrStderr(), moduleTotals(list.Modules))
+			fmt.Fprintln(cmd.ErrOrStderr(), moduleTotals(list))
+		}
+		if *since != "" && slices.ContainsFunc(list.Modules, func(m api.StoredModule) bool { return m.FirstStored.IsZero() }) {
+			fmt.Fprintln(cmd.ErrOrStderr(), "versions without a day may be older: the release that stored them recorded no times")
 		}
 		if *allLicences && slices.ContainsFunc(list.Modules, func(m api.StoredModule) bool { return m.Unread > 0 }) {
 			err = cmp.Or(err, errors.New("some zips are unavailable, so their licences are missing; see modmirror status"))
@@ -118,6 +132,14 @@ func listModules(ctx context.Context, from api.Transport, query api.ModuleQuery)
 			return all, err
 		}
 
+		if query.Since != "" {
+			if page.Since.IsZero() {
+				return all, errors.New("the node runs an older release, which ignores --since; " +
+					"upgrade it, or name an upgraded node with --server")
+			}
+			all.Since, query.Since = page.Since, page.Since.Format(time.RFC3339Nano) // the same period for all pages
+		}
+
 		all.Modules = append(all.Modules, page.Modules...)
 		for _, warning := range page.Warnings {
 			if !slices.Contains(all.Warnings, warning) {
@@ -136,8 +158,8 @@ func listModules(ctx context.Context, from api.Transport, query api.ModuleQuery)
 }
 
 // printModules writes the table, without the optional columns that exceed the width.
-func printModules(w io.Writer, modules []api.StoredModule, perVersion bool, width int, optional []string) error {
-	if len(modules) == 0 {
+func printModules(w io.Writer, list api.ModuleList, perVersion bool, width int, optional []string) error {
+	if len(list.Modules) == 0 {
 		return nil
 	}
 
@@ -146,17 +168,20 @@ func printModules(w io.Writer, modules []api.StoredModule, perVersion bool, widt
 		table[0] = []string{"module", "version", "zips", "size", "last use", "licences"}
 	}
 
-	for _, m := range modules {
-		used := ""
-		if !m.LastUsed.IsZero() {
-			used = m.LastUsed.UTC().Format(time.DateOnly)
-		}
-
-		zips, size := strconv.Itoa(m.Zips), disk.Size(m.Bytes)
+	for _, m := range list.Modules {
+		zips, size, used := strconv.Itoa(m.Zips), disk.Size(m.Bytes), dayOrEmpty(m.LastUsed)
 		if perVersion {
 			table = append(table, []string{m.Module, m.Version, zips, size, used, licencesOf(m)})
 		} else {
 			table = append(table, []string{m.Module, strconv.Itoa(m.Versions), zips, size, used, m.Version, licencesOf(m)})
+		}
+	}
+
+	if !list.Since.IsZero() {
+		const column = 2 // after the version
+		table[0] = slices.Insert(table[0], column, "first stored")
+		for i, m := range list.Modules {
+			table[i+1] = slices.Insert(table[i+1], column, dayOrEmpty(m.FirstStored))
 		}
 	}
 
@@ -168,6 +193,13 @@ func printModules(w io.Writer, modules []api.StoredModule, perVersion bool, widt
 	return err
 }
 
+func dayOrEmpty(t time.Time) string {
+	if t.IsZero() {
+		return ""
+	}
+	return t.UTC().Format(time.DateOnly)
+}
+
 func licencesOf(m api.StoredModule) string {
 	text := strings.Join(m.Licences, ", ")
 	if m.Unread > 0 {
@@ -176,14 +208,17 @@ func licencesOf(m api.StoredModule) string {
 	return strings.TrimSpace(text)
 }
 
-func moduleTotals(modules []api.StoredModule) string {
-	if len(modules) == 0 {
+func moduleTotals(list api.ModuleList) string {
+	if len(list.Modules) == 0 && !list.Since.IsZero() {
+		return "no matching version was first stored since " + list.Since.UTC().Format(time.RFC3339)
+	}
+	if len(list.Modules) == 0 {
 		return "no stored module matches"
 	}
 
 	paths := map[string]bool{}
 	var total api.StoredModule
-	for _, m := range modules {
+	for _, m := range list.Modules {
 		paths[m.Module] = true
 		total.Versions += m.Versions
 		total.Zips += m.Zips

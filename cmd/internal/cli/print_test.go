@@ -39,7 +39,7 @@ func TestListDropsColumnsOnlyToFitATerminal(t *testing.T) {
 	}}
 	for width, isWhole := range map[int]bool{0: true, 200: true, 80: false} {
 		var out strings.Builder
-		if err := printModules(&out, modules, false, width, []string{"highest", "zips"}); err != nil {
+		if err := printModules(&out, api.ModuleList{Modules: modules}, false, width, []string{"highest", "zips"}); err != nil {
 			t.Fatal(err)
 		}
 

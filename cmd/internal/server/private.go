@@ -12,7 +12,11 @@ import (
 
 // isPrivate reports whether a module's name must be kept secret. The catalog must be open.
 func (n *Node) isPrivate(modulePath string) bool {
-	return n.privateModules.Classify(modulePath, n.later.replica.Load().Catalog).IsPrivate()
+	stored := n.later.replica.Load().Catalog
+	if stored.BeginsPublic(modulePath) { // several times as fast as the check in Classify
+		return n.privateModules.IsConfigured(modulePath)
+	}
+	return n.privateModules.Classify(modulePath, stored).IsPrivate()
 }
 
 // mayBePrivate is like isPrivate, for a name that is only displayed. On an edge, it also covers the

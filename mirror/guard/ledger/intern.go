@@ -6,6 +6,8 @@ type internTable[T comparable] struct {
 	all  []internedValue[T] // indexed by ID
 	free []uint32           // the IDs that can be reused
 	size int64              // the estimated memory use of all values, in bytes
+	// serial is the number of values added so far.
+	serial uint64
 }
 
 type internedValue[T any] struct {
@@ -14,6 +16,7 @@ type internedValue[T any] struct {
 	// weight is the sum of [table.weightOf] over the ledger rows that refer to this value. It
 	// doubles as a reference count: the value is freed when it reaches zero.
 	weight int64
+	serial uint64 // tells the value from an earlier one with the same ID
 }
 
 // intern returns the ID of v, adding v to the table if necessary. textSize is the total length of
@@ -31,8 +34,9 @@ func (n *internTable[T]) intern(v T, textSize int) uint32 {
 		n.all = append(n.all, internedValue[T]{})
 	}
 
+	n.serial++
 	n.ids[v] = id
-	n.all[id] = internedValue[T]{value: v, size: int64(internCost + textSize)}
+	n.all[id] = internedValue[T]{value: v, size: int64(internCost + textSize), serial: n.serial}
 	n.size += n.all[id].size
 	return id
 }

@@ -249,7 +249,7 @@ func TestCIJobsEvictNoVersion(t *testing.T) {
 		if got, _ := l.Versions(t.Context(), Query{Client: "evicted"}); len(got) != popular {
 			t.Errorf("an evicted client may have fetched %v, want the %d popular versions", got, popular)
 		}
-		if got, _ := l.LastUses(t.Context(), Query{}, false); got.Warnings != nil {
+		if got, _ := l.LastUses(t.Context(), Query{}, nil, false); got.Warnings != nil {
 			t.Errorf("the last uses have the warnings %q, want none", got.Warnings)
 		}
 	}

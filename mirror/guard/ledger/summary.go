@@ -39,7 +39,7 @@ func (l *Ledger) Summarize(ctx context.Context, isPrivate func(modulePath string
 	modules, refusals := map[bool]sums{false: {}, true: {}}, map[bool]sums{false: {}, true: {}}
 	privacy := map[string]bool{}
 
-	_, err := l.visitRows(ctx, Query{}, nil, func(r Row) {
+	_, err := l.visitRows(ctx, visitor{visit: func(r Row) {
 		private, known := privacy[r.Module]
 		if !known {
 			private = isPrivate(r.Module)
@@ -58,7 +58,7 @@ func (l *Ledger) Summarize(ctx context.Context, isPrivate func(modulePath string
 		if !private {
 			publicClients.add(client)
 		}
-	})
+	}})
 
 	return Summary{
 		Modules:       slices.Concat(modules[false].top(MostUsed), modules[true].top(MostUsed)),

@@ -18,13 +18,14 @@ import (
 	"modmirror/mirror/guard"
 	"modmirror/mirror/guard/ledger"
 	"modmirror/mirror/guard/licence"
+	"modmirror/replicate/catalog"
 )
 
 // Inventory lists the stored modules.
 type Inventory struct {
 	Ledger *Queries
-	// Stored is [catalog.Reader.ManifestsAfter].
-	Stored   func(ctx context.Context, after module.Version) iter.Seq2[artifact.Manifest, error]
+	// Stored is [catalog.Reader.Select].
+	Stored   func(context.Context, catalog.Selection) iter.Seq2[catalog.Selected, error]
 	Licences Licences
 }
 
@@ -37,75 +38,128 @@ type Licences interface {
 // licenceBudget is the time that one page may spend on reading zips.
 const licenceBudget = 2 * time.Second
 
+// listQuery is a parsed [api.ModuleQuery].
+type listQuery struct {
+	catalog.Selection
+	perVersion, allLicences bool
+	limit                   int
+}
+
+func parseListQuery(text api.ModuleQuery, now time.Time) (q listQuery, _ error) {
+	selector, err := ledger.Query{Match: strings.TrimSpace(text.Match)}.Selector()
+	if err != nil {
+		return q, artifact.BadRequest("%v", err)
+	}
+	if q.perVersion, err = strconv.ParseBool(cmp.Or(text.Versions, "0")); err != nil {
+		return q, artifact.BadRequest("versions: want 1 or 0")
+	}
+	if q.allLicences, err = strconv.ParseBool(cmp.Or(text.Licences, "0")); err != nil {
+		return q, artifact.BadRequest("licenses: want 1 or 0")
+	}
+	q.limit, err = strconv.Atoi(cmp.Or(text.Limit, strconv.Itoa(api.MaxModuleRows)))
+	if err != nil || q.limit < 1 || q.limit > api.MaxModuleRows {
+		return q, artifact.BadRequest("limit: want a number from 1 to %d", api.MaxModuleRows)
+	}
+	if q.Since, err = text.SinceTime(now); err != nil {
+		return q, artifact.BadRequest("%v", err)
+	}
+
+	q.After.Path, q.After.Version, _ = strings.Cut(text.After, "@")
+	q.Wanted, q.Now = selector.Contains, now
+	return q, nil
+}
+
 // List returns a page of the stored modules that the caller may see. It reads the catalog and the
 // ledgers of all nodes, so a web page must not call it for each view.
-func (v Inventory) List(r api.Request, q api.ModuleQuery) (api.ModuleList, error) {
-	list := api.ModuleList{Modules: []api.StoredModule{}}
-	selector, err := ledger.Query{Match: strings.TrimSpace(q.Match)}.Selector()
+func (v Inventory) List(r api.Request, query api.ModuleQuery) (api.ModuleList, error) {
+	q, err := parseListQuery(query, v.Ledger.config.Members.Now())
 	if err != nil {
-		return list, artifact.BadRequest("%v", err)
-	}
-	perVersion, err := strconv.ParseBool(cmp.Or(q.Versions, "0"))
-	if err != nil {
-		return list, artifact.BadRequest("versions: want 1 or 0")
-	}
-	allLicences, err := strconv.ParseBool(cmp.Or(q.Licences, "0"))
-	if err != nil {
-		return list, artifact.BadRequest("licenses: want 1 or 0")
-	}
-	limit, err := strconv.Atoi(cmp.Or(q.Limit, strconv.Itoa(api.MaxModuleRows)))
-	if err != nil || limit < 1 || limit > api.MaxModuleRows {
-		return list, artifact.BadRequest("limit: want a number from 1 to %d", api.MaxModuleRows)
+		return api.ModuleList{}, err
 	}
 
 	ctx := r.Context()
 	release, err := v.Ledger.takeQuerySlot(ctx)
 	if err != nil {
-		return list, err
+		return api.ModuleList{}, err
 	}
 	defer release()
 
-	lastUsed, warnings := v.Ledger.LastUses(ctx)
-	list.Warnings = warnings
+	page, err := v.readPage(ctx, r.Caller, q)
+	if err != nil {
+		return api.ModuleList{}, err
+	}
+	v.addLastUses(ctx, &page)
+	return page.ModuleList, ctx.Err()
+}
 
+// listPage is a page that is being filled.
+type listPage struct {
+	api.ModuleList
+	versions [][]string // those that each row sums up
+}
+
+// readPage returns all of a page that the catalog knows.
+func (v Inventory) readPage(ctx context.Context, caller *auth.Reader, q listQuery) (page listPage, _ error) {
 	// After the budget, the page either ends or has only the licences that are known already.
 	budget, cancel := context.WithTimeout(ctx, licenceBudget)
 	defer cancel()
 	readCtx := budget
-	if allLicences {
+	if q.allLicences {
 		readCtx = ctx
 	}
 
-	// The cursor is the last version that was listed, so it never names a hidden module.
+	page.Modules, page.Since = []api.StoredModule{}, q.Since
 	var last module.Version
-	last.Path, last.Version, _ = strings.Cut(q.After, "@")
-	for man, err := range v.Stored(ctx, last) {
+	for stored, err := range v.Stored(ctx, q.Selection) {
 		if err != nil {
-			return list, err
+			return page, err
 		}
-		if !selector.Contains(man.Module) || !v.shows(ctx, r.Caller, man) {
+		if !v.shows(ctx, caller, stored.Manifest) {
 			continue
 		}
 
-		startsRow := perVersion || len(list.Modules) == 0 || man.Module.Path != last.Path
-		isLate := allLicences && budget.Err() != nil && len(list.Modules) > 0
-		if startsRow && (len(list.Modules) == limit || isLate) {
-			list.Next = last.String()
+		mv := stored.Module
+		startsRow := q.perVersion || mv.Path != last.Path
+		isLate := q.allLicences && budget.Err() != nil && len(page.Modules) > 0
+		if startsRow && (len(page.Modules) == q.limit || isLate) {
+			page.Next = last.String() // a listed version, so the cursor never names a hidden module
 			break
 		}
 		if startsRow {
-			list.Modules = append(list.Modules, api.StoredModule{Module: man.Module.Path})
+			page.Modules = append(page.Modules, api.StoredModule{Module: mv.Path, FirstStored: stored.FirstStored})
+			page.versions = append(page.versions, nil)
 		}
 
-		row := &list.Modules[len(list.Modules)-1]
-		addVersion(row, man, lastUsed[man.Module])
-		v.addLicence(ctx, readCtx, row, man)
-		last = man.Module
+		i := len(page.Modules) - 1
+		page.versions[i] = append(page.versions[i], mv.Version)
+		addVersion(&page.Modules[i], stored)
+		v.addLicence(ctx, readCtx, &page.Modules[i], stored.Manifest)
+		last = mv
 	}
-	return list, ctx.Err()
+	return page, nil
 }
 
-func addVersion(row *api.StoredModule, man artifact.Manifest, used time.Time) {
+// addLastUses queries the ledgers only for the modules of the page, so that a long list does not read
+// all their rows for each page.
+func (v Inventory) addLastUses(ctx context.Context, page *listPage) {
+	var paths pathRange
+	for _, row := range page.Modules {
+		paths = pathRange{First: min(cmp.Or(paths.First, row.Module), row.Module), Last: max(paths.Last, row.Module)}
+	}
+
+	var uses ledger.LastUses
+	uses, page.Warnings = v.Ledger.lastUses(ctx, paths)
+	for i, versions := range page.versions {
+		row := &page.Modules[i]
+		for _, version := range versions {
+			if used := uses[module.Version{Path: row.Module, Version: version}]; used.After(row.LastUsed) {
+				row.LastUsed = used
+			}
+		}
+	}
+}
+
+func addVersion(row *api.StoredModule, man catalog.Selected) {
 	row.Versions++
 	row.Bytes += man.Zip.Size
 	row.Private = row.Private || man.Record.IsOwn()
@@ -116,30 +170,30 @@ func addVersion(row *api.StoredModule, man artifact.Manifest, used time.Time) {
 	if semver.Compare(man.Module.Version, row.Version) > 0 {
 		row.Version = man.Module.Version
 	}
-	if used.After(row.LastUsed) {
-		row.LastUsed = used
+	if man.FirstStored.Before(row.FirstStored) {
+		row.FirstStored = man.FirstStored
 	}
 }
 
 // addLicence adds the licence of a public version. It reads the zip unless readCtx is done.
 func (v Inventory) addLicence(ctx, readCtx context.Context, row *api.StoredModule, man artifact.Manifest) {
+	// After an error, the version counts as unread.
+	found, _ := v.Licences.Known(ctx, man.Module)
+	if found == "" && man.Zip.IsZero() {
+		return
+	}
 	if v.Ledger.config.Private(man.Module.Path) {
 		return
 	}
-
-	// After an error, the version counts as unread.
-	var found licence.Expression
 	if !man.Zip.IsZero() && readCtx.Err() == nil {
-		found, _ = v.Licences.Of(readCtx, man.Module)
-	}
-	if found == "" {
-		found, _ = v.Licences.Known(ctx, man.Module)
+		current, _ := v.Licences.Of(readCtx, man.Module)
+		found = cmp.Or(current, found)
 	}
 
 	switch {
-	case found == "" && !man.Zip.IsZero():
+	case found == "":
 		row.Unread++
-	case found != "" && !slices.Contains(row.Licences, string(found)):
+	case !slices.Contains(row.Licences, string(found)):
 		row.Licences = append(row.Licences, string(found))
 	}
 }

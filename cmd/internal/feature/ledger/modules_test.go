@@ -16,19 +16,21 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth"
 	"modmirror/mirror/guard/licence"
+	"modmirror/replicate/catalog"
 	"modmirror/replicate/peer"
 )
 
-func threeVersions(_ context.Context, after module.Version) iter.Seq2[artifact.Manifest, error] {
+func threeVersions(_ context.Context, s catalog.Selection) iter.Seq2[catalog.Selected, error] {
 	ref := func(size int64) artifact.Ref { return artifact.Ref{Digest: artifact.Digest{1}, Size: size} }
 	all := []artifact.Manifest{
 		{Module: module.Version{Path: "example.com/a", Version: "v1.10.0"}, Mod: ref(1)},
 		{Module: module.Version{Path: "example.com/a", Version: "v1.9.0"}, Mod: ref(2), Zip: ref(100)},
 		{Module: public, Zip: ref(50)},
 	}
-	return func(yield func(artifact.Manifest, error) bool) {
+	return func(yield func(catalog.Selected, error) bool) {
 		for _, man := range all {
-			if man.Module.String() > after.String() && !yield(man, nil) {
+			isSelected := man.Module.String() > s.After.String() && s.Wanted(man.Module)
+			if isSelected && !yield(catalog.Selected{Manifest: man, FirstStored: s.Since}, nil) {
 				return
 			}
 		}
@@ -67,11 +69,23 @@ func TestListSumsVersionsAndPages(t *testing.T) {
 		}
 	}
 
-	for _, q := range []api.ModuleQuery{{Limit: "0"}, {Limit: "20001"}, {Versions: "x"}, {Match: "a@b@c"}} {
+	for _, q := range []api.ModuleQuery{{Limit: "0"}, {Limit: "20001"}, {Versions: "x"}, {Match: "a@b@c"}, {Since: "x"}, {Since: "2200-01-01"}} {
 		if _, err := listAsAdmin(s, q); !errors.Is(err, artifact.ErrBadRequest) {
 			t.Errorf("List(%+v) = %v, want a bad request", q, err)
 		}
 	}
+}
+
+func TestListSinceConfirmsThePeriod(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, _ := open(t)
+		want := time.Now().Add(-7 * 24 * time.Hour)
+
+		list, err := listAsAdmin(s, api.ModuleQuery{Since: "7d"})
+		if err != nil || !list.Since.Equal(want) || !list.Modules[0].FirstStored.Equal(want) {
+			t.Errorf("got %+v, %v, want %v for the list and its rows", list, err, want)
+		}
+	})
 }
 
 func TestListHasLastDownloadAndNamesUnreachableNode(t *testing.T) {
@@ -107,10 +121,10 @@ func BenchmarkListModules(b *testing.B) {
 		all[i].Module = module.Version{Path: fmt.Sprint("example.com/m", i/10), Version: fmt.Sprint("v1.0.", i%10)}
 		s.ledger.Record("token ci", all[i].Module, notRefused, time.Now())
 	}
-	stored := func(context.Context, module.Version) iter.Seq2[artifact.Manifest, error] {
-		return func(yield func(artifact.Manifest, error) bool) {
+	stored := func(context.Context, catalog.Selection) iter.Seq2[catalog.Selected, error] {
+		return func(yield func(catalog.Selected, error) bool) {
 			for _, man := range all {
-				if !yield(man, nil) {
+				if !yield(catalog.Selected{Manifest: man}, nil) {
 					return
 				}
 			}

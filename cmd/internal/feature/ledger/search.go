@@ -26,8 +26,10 @@ type search struct {
 	// origins caches catalog lookups. It is keyed by module path and then by version.
 	origins map[string]map[string]origin.Origin
 	// tags maps a module path and commit hash to the tagged versions of that commit.
-	tags   map[module.Version][]module.Version
-	failed bool // true if the catalog could not be read
+	tags map[module.Version][]module.Version
+	// private caches [RecorderConfig.Private], which reads the catalog.
+	private map[string]bool
+	failed  bool // true if the catalog could not be read
 }
 
 // selects reports whether the query matches m under any of its names. It also remembers the path of
@@ -39,8 +41,17 @@ func (s *search) selects(ctx context.Context, m module.Version) bool {
 	}
 
 	anyVersion := names.Selector{Patterns: s.selector.Patterns}
-	mayMatch := anyVersion.Contains(m) || s.ledger.config.Private(m.Path)
+	mayMatch := anyVersion.Contains(m) || s.isPrivate(m.Path)
 	return mayMatch && slices.ContainsFunc(s.namesOf(ctx, m), s.selector.Contains)
+}
+
+func (s *search) isPrivate(path string) bool {
+	private, ok := s.private[path]
+	if !ok {
+		private = s.ledger.config.Private(path)
+		s.private[path] = private
+	}
+	return private
 }
 
 // maySelect reports whether the query can match a version of a module. It does not read the catalog.
@@ -55,7 +66,7 @@ func (s *search) maySelect(path string) bool {
 func (s *search) namesOf(ctx context.Context, m module.Version) []module.Version {
 	all := []module.Version{m}
 	pseudo := module.IsPseudoVersion(m.Version)
-	if s.ledger.Catalog == nil || !pseudo && !s.ledger.config.Private(m.Path) {
+	if s.ledger.Catalog == nil || !pseudo && !s.isPrivate(m.Path) {
 		return all
 	}
 

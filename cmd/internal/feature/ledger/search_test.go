@@ -135,7 +135,7 @@ func TestTagsOfCommitAreIndexed(t *testing.T) {
 		{Path: "a.io/lib", Version: pseudo + second}: "",
 		{Path: "a.io/fork", Version: "v1.2.0"}:       `"Hash":"` + first + `"`,
 	}
-	found := search{ledger: s, origins: map[string]map[string]origin.Origin{}, tags: map[module.Version][]module.Version{}}
+	found := search{ledger: s, private: map[string]bool{}, origins: map[string]map[string]origin.Origin{}, tags: map[module.Version][]module.Version{}}
 
 	for _, c := range []struct{ path, commit, want string }{
 		{"a.io/lib", first, "[a.io/lib@v1.0.0]"},
