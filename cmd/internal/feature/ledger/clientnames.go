@@ -33,6 +33,7 @@ type identity struct {
 	hash    uint64
 	name    string // empty if the credential is invalid
 	expires time.Time
+	changes uint64 // [auth.Access.Changes] before the check
 }
 
 // pendingRecord is a request that will be recorded once its Authorization header has been checked.
@@ -63,23 +64,40 @@ func newClientNames(access *auth.Access, proxies fairshare.Proxies) *clientNames
 }
 
 // lookup returns the name of the client who sent r, without blocking. If the request has a
-// credential that is not in the cache, ok is false.
+// credential that is not in the cache, or may have been revoked since, ok is false.
 func (c *clientNames) lookup(r *http.Request, now time.Time) (client string, ok bool) {
+	return c.lookupIf(r, now, c.isCurrent)
+}
+
+// lookupAdmitted is like lookup, for a request that needed its credential. That was valid when the request
+// began, so a revocation during the download must not take the name from its row.
+func (c *clientNames) lookupAdmitted(r *http.Request, now time.Time) (client string, ok bool) {
+	return c.lookupIf(r, now, func(id *identity) bool { return id.name != "" })
+}
+
+func (c *clientNames) lookupIf(r *http.Request, now time.Time, isUsable func(*identity) bool) (client string, ok bool) {
 	if h := r.Header["Authorization"]; len(h) == 1 && len(h[0]) <= maxHeader {
-		if client, ok := c.cachedName(h[0], now); !ok || client != "" {
-			return client, ok
+		id := c.cached(h[0], now)
+		if id == nil || !isUsable(id) {
+			return "", false
+		}
+		if id.name != "" {
+			return id.name, true
 		}
 	}
 	return c.address(r), true
 }
 
-func (c *clientNames) cachedName(header string, now time.Time) (name string, ok bool) {
+// cached returns the identity for an Authorization header, or nil if there is none or it has expired.
+func (c *clientNames) cached(header string, now time.Time) *identity {
 	hash := maphash.String(c.seed, header)
 	if id := c.cache[hash%uint64(len(c.cache))].Load(); id != nil && id.hash == hash && now.Before(id.expires) {
-		return id.name, true
+		return id
 	}
-	return "", false
+	return nil
 }
+
+func (c *clientNames) isCurrent(id *identity) bool { return id.changes == c.access.Changes() }
 
 func (c *clientNames) address(r *http.Request) string {
 	// Package fairshare has already put the address in the context. For IPv6, however, it keeps
@@ -116,23 +134,28 @@ func (c *clientNames) run(ctx context.Context) {
 // caches the result. An invalid credential does not count as a failed login, because the client
 // never learns the result.
 func (c *clientNames) check(ctx context.Context, header string) string {
-	if name, ok := c.cachedName(header, time.Now()); ok {
-		return name
+	if id := c.cached(header, time.Now()); id != nil && c.isCurrent(id) {
+		return id.name
 	}
 
 	ctx, cancel := context.WithTimeout(fairshare.For(ctx, "ledger"), checkTimeout)
 	defer cancel()
 	request := &http.Request{Header: http.Header{"Authorization": {header}}}
+	id := &identity{hash: maphash.String(c.seed, header), changes: c.access.Changes()}
 	reader, err := c.access.Reader(request.WithContext(ctx))
 
-	id := &identity{hash: maphash.String(c.seed, header), expires: time.Now().Add(time.Second)}
+	lifetime := time.Second
 	if err == nil {
-		id.name = reader.Name
-		id.expires = time.Now().Add(time.Minute)
+		id.name, lifetime = reader.Name, time.Minute
 		if reader.Edge {
 			id.name = edgePrefix + id.name
 		}
+		if !reader.Expires.IsZero() {
+			lifetime = min(lifetime, reader.Expires.Sub(c.access.Now()))
+		}
 	}
+
+	id.expires = time.Now().Add(lifetime)
 	c.cache[id.hash%uint64(len(c.cache))].Store(id)
 	return id.name
 }

@@ -66,10 +66,16 @@ func (world) Verify(ctx context.Context, credential string) (auth.Reader, error)
 }
 
 func open(t testing.TB, others ...peer.Member) (*Queries, world) {
+	return openWith(t, func(*RecorderConfig) {}, others...)
+}
+
+func openWith(t testing.TB, adjust func(*RecorderConfig), others ...peer.Member) (*Queries, world) {
 	w := world{make(chan string, 10), others}
-	s, err := OpenRecorder(RecorderConfig{Ledger: config.Ledger{Keep: config.Period(24 * time.Hour), RefusalsTo: []string{"https://hooks.example"}}, DataDir: t.TempDir(), Link: w, Transport: w,
+	c := RecorderConfig{Ledger: config.Ledger{Keep: config.Period(24 * time.Hour), RefusalsTo: []string{"https://hooks.example"}}, DataDir: t.TempDir(), Link: w, Transport: w,
 		Members: w, Access: auth.New(auth.Config{Verifiers: []auth.Verifier{w}}),
-		Proxies: fairshare.Proxies{netip.MustParsePrefix("192.0.2.1/32")}, Private: func(path string) bool { return path == secret.Path }, Log: slog.New(slog.DiscardHandler)})
+		Proxies: fairshare.Proxies{netip.MustParsePrefix("192.0.2.1/32")}, Private: func(path string) bool { return path == secret.Path }, Log: slog.New(slog.DiscardHandler)}
+	adjust(&c)
+	s, err := OpenRecorder(c)
 	if err != nil {
 		t.Fatal(err)
 	}

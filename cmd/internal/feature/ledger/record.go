@@ -21,17 +21,25 @@ func (s *Recorder) Fetched(r *http.Request, m module.Version, at time.Time) {
 		return
 	}
 
-	// A public module needs no login, so [Recorder.authenticated] may not have seen the token.
-	var from sender
-	if r.Header["Authorization"] != nil {
-		from = s.senderOf(r)
+	lookup, from := s.clients.lookup, s.senderOfToken(r)
+	if entry := s.config.Entries.Of(m.Path); entry != nil && !entry.Public && !entry.Anyone {
+		lookup = s.clients.lookupAdmitted
 	}
 
-	if client, ok := s.clients.lookup(r, at); ok {
+	if client, ok := lookup(r, at); ok {
 		s.recordFetch(client, from, m, at)
 		return
 	}
 	s.clients.afterCheck(r, func(client string) { s.recordFetch(client, from, m, at) })
+}
+
+// senderOfToken returns the sender of a request that has a credential, or else the zero value. A public
+// module needs no login, so [Recorder.authenticated] may not have seen the token.
+func (s *Recorder) senderOfToken(r *http.Request) sender {
+	if r.Header["Authorization"] == nil {
+		return sender{}
+	}
+	return s.senderOf(r)
 }
 
 func (s *Recorder) recordFetch(client string, from sender, m module.Version, at time.Time) {
@@ -59,12 +67,14 @@ func (s *Recorder) Refused(r *http.Request, err error, at time.Time) {
 		return
 	}
 
+	from := s.senderOfToken(r)
 	record := func(client string) {
 		if isEdge(client) {
 			return
 		}
 		if s.ledger != nil {
 			s.ledger.Record(client, m, rule, s.clusterTime(at))
+			s.recordAddress(client, from, at, time.Second)
 		}
 		s.Announce(ledger.Refusal{
 			Time:    s.clusterTime(at).UTC(),
