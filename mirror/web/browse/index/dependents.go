@@ -35,6 +35,8 @@ type Dependent struct {
 type Dependents struct {
 	// Unread counts the versions whose go.mod is not on this node, or exceeds a limit.
 	Unread int
+	// Hidden counts the dependents that the reader may not see. It tells that private modules exist.
+	Hidden int
 	// Err is the reason why a dependent is missing whose latest version is unknown.
 	Err error
 
@@ -105,12 +107,16 @@ func (x *Index) Dependents(ctx context.Context, r Reader, path, onlyVersion stri
 	heads := d.linkEdges(len(entries), onlyVersion)
 	for _, dependent := range entries {
 		head := heads[dependent.id]
-		if head == 0 || dependent.path == path || !r.MayRead(dependent.path) {
+		if head == 0 || dependent.path == path {
 			continue
 		}
-		edges := d.sortedEdges(head)
-		i := slices.IndexFunc(edges, func(e edge) bool { return shows(r, d.versions[e.from]) })
+
+		edges, mayRead := d.sortedEdges(head), r.MayRead(dependent.path)
+		i := slices.IndexFunc(edges, func(e edge) bool { return mayRead && shows(r, d.versions[e.from]) })
 		if i < 0 {
+			if slices.ContainsFunc(edges, func(e edge) bool { return !d.versions[e.from].gone.Load() }) {
+				d.Hidden++
+			}
 			continue
 		}
 
