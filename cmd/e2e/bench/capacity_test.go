@@ -56,7 +56,8 @@ func (b *bench) publishUsual(t *testing.T, dir string, db *replicatetest.Databas
 	modules := make([]replicatetest.Module, count)
 	for i := range modules {
 		v := nth(i)
-		head := "module " + v.Path + "\n\ngo 1.26\n\n// " + fmt.Sprint(i)
+		required := nth(i % 100)
+		head := fmt.Sprintf("module %s\n\ngo 1.26\n\nrequire %s %s\n\n// %d", v.Path, required.Path, required.Version, i)
 		modules[i] = db.AddModule(v.Path, v.Version, head+strings.Repeat("x", usualMod-len(head)-1)+"\n")
 		origin := fmt.Sprintf(`{"Version":"%s","Time":"2024-05-06T07:08:09Z","Origin":{"VCS":"git","URL":"https://%s"}}`, v.Version, v.Path)
 		modules[i].Info = []byte(strings.Replace(origin, `"}}`, strings.Repeat("x", max(0, usualInfo-len(origin)))+`"}}`, 1))
@@ -72,7 +73,7 @@ func (b *bench) publishUsual(t *testing.T, dir string, db *replicatetest.Databas
 			p := db.Publication(m, size)
 			p.Manifest.Zip = artifact.Ref{}
 			first = append(first, p)
-			if i%3 == 0 {
+			if (from+i)%3 == 0 {
 				p := db.Publication(m, size)
 				p.Info, p.Mod, p.Manifest.Info, p.Manifest.Mod = nil, nil, artifact.Ref{}, artifact.Ref{}
 				later = append(later, p)
