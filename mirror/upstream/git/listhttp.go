@@ -105,8 +105,9 @@ func (r *remote) listOverHTTP(ctx context.Context, out io.Writer, c call, lsRefs
 	if err != nil {
 		return unusualError{}
 	}
-	l := &httpListing{remote: r, call: c, via: egress.Checked(r.source.Transport(ctx, u))}
-	r.source.service(r.origin).reconnects.Do((&http.Client{Transport: l.via}).CloseIdleConnections)
+	client := &http.Client{Transport: egress.Checked(r.source.Transport(ctx, u))}
+	r.source.service(r.origin).reconnects.Do(client.CloseIdleConnections)
+	l := &httpListing{remote: r, call: c, via: client.Transport}
 
 	// Large listings take turns at out, so a slow host must not write there.
 	var lines bytes.Buffer
