@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"modmirror/mirror/artifact"
@@ -163,20 +164,21 @@ func (r *restore) fillContinuous(ctx context.Context, s *continuousSource, store
 	return err
 }
 
-// copyFromReplaced tries to copy a blob from the data directory that the restore is replacing,
-// which may hold the only remaining copy. It reports whether it succeeded.
+// copyFromReplaced tries to copy a blob from the data that this restore or an earlier one has moved
+// aside, which may hold the only remaining copy. It reports whether it succeeded.
 func (r *restore) copyFromReplaced(ctx context.Context, f *checker, use blobUse) bool {
-	if r.report.Replaced == "" {
-		return false
-	}
-	old, err := store.OpenReadOnly(r.report.Replaced)
+	return slices.ContainsFunc(subdirsWith(r.Dir, asidePrefix), func(dir string) bool { return r.copyFrom(ctx, dir, f, use) })
+}
+
+func (r *restore) copyFrom(ctx context.Context, dir string, f *checker, use blobUse) bool {
+	old, err := store.OpenReadOnly(dir)
 	if err != nil {
 		return false
 	}
 	defer old.Close()
 
 	ref := use.ref
-	r.copier.sources = []blobSource{storeBlobs{Store: old, dir: r.report.Replaced}}
+	r.copier.sources = []blobSource{storeBlobs{Store: old, dir: dir}}
 	if r.copier.copyOne(ctx, storeTarget{copier: &r.copier, store: f.store}, listedBlob{blobUse: use}) != nil {
 		return false
 	}

@@ -311,3 +311,17 @@ func TestStepsSaveLostUploads(t *testing.T) {
 		v.says(o, "Delete "+same.dir, "-modmirror import")
 	})
 }
+
+// A restore from a bucket copies no zips, so only the data before the first restore has this one.
+func TestSecondRestoreRescuesZipFromBeforeTheFirst(t *testing.T) {
+	withContinuous(t, func(t *testing.T, v vault) {
+		zip := v.object("m1")
+		o := v.options()
+		o.Dir, o.Replace = v.s.dir, true
+		v.says(o)
+
+		time.Sleep(time.Minute)
+		v.Set(zip, nil)
+		v.says(o, "copied from the old data: 1 blob", "-not in the bucket")
+	})
+}

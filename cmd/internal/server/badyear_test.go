@@ -307,7 +307,7 @@ func (y *year) restoreLast() {
 	}
 }
 
-// restoreEarlier goes back on purpose, and repeats the changes that the report lists.
+// restoreEarlier goes back on purpose, and repeats the removals that the report lists.
 func (y *year) restoreEarlier() {
 	o := y.options(y.bucket())
 	o.At = y.moments[y.rng.IntN(len(y.moments))]
@@ -318,11 +318,6 @@ func (y *year) restoreEarlier() {
 
 	y.zips = slices.DeleteFunc(y.zips, func(z yearZip) bool { return z.stored.After(o.At) })
 	y.moments = nil
-	for _, t := range report.Tokens {
-		if t.Revoked && slices.ContainsFunc(y.revoked, func(r catalog.Token) bool { return r.ID() == t.ID }) {
-			y.must(y.replica().Tokens.RevokeToken(y.t.Context(), t.ID, "operator"))
-		}
-	}
 	for _, text := range report.Allowed {
 		path, version, _ := strings.Cut(text, "@")
 		y.removeVersion(module.Version{Path: path, Version: version})
