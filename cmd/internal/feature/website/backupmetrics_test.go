@@ -1,6 +1,7 @@
 package website
 
 import (
+	"errors"
 	"maps"
 	"os"
 	"path/filepath"
@@ -19,23 +20,31 @@ func TestBackupMetrics(t *testing.T) {
 	installed, backedUp := time.Unix(1000, 0), time.Unix(2000, 0)
 
 	for name, c := range map[string]struct {
-		hasTimer bool
+		calendar string // of the timer; "" without one
+		edit     string // from systemctl edit
 		dataDir  string
 		backups  usage.Backups
 		want     map[string]float64
 	}{
 		"no timer":                  {dataDir: "unit", backups: usage.Backups{Backup: backedUp}, want: map[string]float64{last: 2000}},
-		"a bucket and a new timer":  {hasTimer: true, dataDir: "unit", backups: usage.Backups{Bucket: backedUp}, want: map[string]float64{timer: 1000}},
-		"the timer of another node": {hasTimer: true, dataDir: "other"},
+		"a bucket and a new timer":  {calendar: "01:00", dataDir: "unit", backups: usage.Backups{Bucket: backedUp}, want: map[string]float64{timer: 1000}},
+		"the timer of another node": {calendar: "01:00", dataDir: "other"},
+		"a weekly timer":            {calendar: "Sun 01:00", dataDir: "unit"},
+		"a monthly timer":           {calendar: "*-*-01 01:00", dataDir: "unit"},
+		"edited to weekly":          {calendar: "01:00", edit: "OnCalendar=\nOnCalendar=weekly\n", dataDir: "unit"},
+		"edited to another hour":    {calendar: "01:00", edit: "OnCalendar=\nOnCalendar=*-*-* 03,15:00 UTC\n", dataDir: "unit", want: map[string]float64{timer: 1000}},
+		"a further run on Sundays":  {calendar: "01:00", edit: "#OnCalendar=\nOnCalendar=Sun 12:00\n", dataDir: "unit", want: map[string]float64{timer: 1000}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			unit := config.Unit{DataDir: "unit", Units: t.TempDir()}
-			if c.hasTimer {
+			if c.calendar != "" {
 				file := filepath.Join(unit.Units, "modmirror-backup.timer")
-				if err := os.WriteFile(file, nil, 0o600); err != nil {
-					t.Fatal(err)
-				}
-				if err := os.Chtimes(file, installed, installed); err != nil {
+				err := errors.Join(
+					os.WriteFile(file, []byte("[Timer]\nOnCalendar="+c.calendar+"\n"), 0o600),
+					os.Chtimes(file, installed, installed),
+					os.Mkdir(file+".d", 0o700),
+					os.WriteFile(file+".d/override.conf", []byte("[Timer]\n"+c.edit), 0o600))
+				if err != nil {
 					t.Fatal(err)
 				}
 			}
