@@ -308,15 +308,15 @@ func (c *checker) checkPrivateSource(ctx context.Context, s privateSource) {
 	answer, answered := errors.AsType[*upstream.Error](err)
 	switch {
 	case c.addIfProxyError(Fail, "private", err):
-	case answered && answer.Status == http.StatusForbidden && !s.rejectsNode: // the credential may be limited to some modules
+	case answered && answer.Status == http.StatusForbidden: // the credential may be limited to some modules
 		c.add(Warn, "private", fetchAdvice, "%v", err)
 	case state == problem.SourceRejecting:
 		c.add(Fail, "private", "check the entry's credential; "+fetchAdvice, "%v", err)
 	case err != nil:
 		c.add(Fail, "private", "check the entry's URL, the firewall and the host's certificate", "%v", err)
-	case s.rejectsNode:
-		c.add(Fail, "private", "check the entry's credential; "+fetchAdvice,
-			"%s: its source responds, but rejects the requests of the running node", match)
+	case s.rejectsNode: // one mistyped path is enough for that, and the credential may be new since
+		c.add(Warn, "private", "check the entry's credential; "+fetchAdvice,
+			"%s: its source responds, but rejects requests of the running node", match)
 	case s.isGit && s.Credential() != "" && state != problem.SourceSlow:
 		// A git host checks a credential only in a request for a repository.
 		c.skip("private", "%s: its host responds, but the credential %s is not tested; %s", match, s.Credential(), fetchAdvice)

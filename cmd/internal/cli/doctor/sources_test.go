@@ -61,7 +61,7 @@ func (o onlyHost) RoundTrip(r *http.Request) (*http.Response, error) {
 func TestGitHostThatRejectsTheCredentialIsNotOK(t *testing.T) {
 	for state, pattern := range map[problem.SourceState]string{
 		problem.SourceUntested:  "skip private: .*not tested; .*private check",
-		problem.SourceRejecting: "fail private: .*rejects",
+		problem.SourceRejecting: "warn private: .*rejects",
 	} {
 		t.Run(string(state), func(t *testing.T) {
 			t.Parallel()
