@@ -222,12 +222,22 @@ func TestRevokingAMistypedNameClaimsNothing(t *testing.T) {
 		boss.want(400, revoke, withHidden(boss.want(200, revoke, "person=boss"), "person=boss|confirmed=1"), "is a CI token")
 		boss.wantToken(200, token)
 
+		// The question of a node of 0.12.0 does not note that the name has no tokens.
+		other := withHidden(boss.want(200, revoke, "token=boss"), "person=nobody@example.com|confirmed=1")
+		boss.want(400, revoke, other, "had no tokens or sessions")
+
 		// A later success does not count for the other tabs.
 		const form = "person=dev@example.com"
 		boss.want(200, revoke, withHidden(boss.want(200, revoke, form), form+"|confirmed=1"), "You have revoked")
 		for _, confirmation := range mistyped {
 			boss.want(400, revoke, confirmation, "had no tokens or sessions")
 		}
+
+		// A reload does not revoke a person who has signed in since.
+		_, token = signedIn(z, z.nodes[0], tokens.Identity{Name: "dev@example.co"})
+		page := boss.want(409, revoke, mistyped[1], "matched nothing when you opened the form")
+		boss.wantToken(200, token)
+		boss.want(200, revoke, withHidden(page, "person=dev@example.co|confirmed=1"), "You have revoked")
 		z.awaitAll()
 	})
 }
@@ -240,7 +250,7 @@ func TestOnlyTheReviewedPolicyIsApplied(t *testing.T) {
 		const apply, edit = "POST /admin/policy/apply", "|text=rules:\r\n- deny: example.org\r\n"
 		first := boss.reviewed("replaces=0|text=rules: [{deny: example.com}]")
 		review := boss.at(z.nodes[1]).want(409, apply, first+edit, "Nothing was applied", "+- deny: example.org")
-		boss.want(409, apply, "replaces=0"+edit, "Nothing was applied")
+		boss.want(409, apply, "replaces=0"+edit, "Nothing was applied", "does not say which draft")
 		boss.want(400, apply, first+"|text=rules: <i>", "Nothing was applied", "rules: <i>")
 		boss.want(200, "GET /admin/policy", "", "No policy was applied yet")
 

@@ -47,14 +47,21 @@ func (v *pageState) confirmed(q question) bool {
 		v.showError(err)
 		return false
 	}
-	if seen, ok := v.seen(); ok && (seen == last.Number || seen == seenAll) {
+
+	switch seen, ok := v.seen(); {
+	case ok && (seen == last.Number || seen == seenAll && q.HasNoTarget):
+		v.lacksTarget = q.HasNoTarget
 		return true
+	case seen == seenAll:
+		v.addNotice(layout.Note, "Nothing was changed now, because this name matched nothing when you "+
+			"opened the form. It does now, so confirm again if you want the change.")
+	default:
+		v.addNotice(layout.Note, "Nothing was changed now, because this form may have been sent before. "+
+			"Since you opened it, the audit log has recorded your change \"%s: %s\". "+
+			"Confirm again only if you want another change.", last.Action, last.Reason)
 	}
 
 	v.status = http.StatusConflict
-	v.addNotice(layout.Note, "Nothing was changed now, because this form may have been sent before. "+
-		"Since you opened it, the audit log has recorded your change \"%s: %s\". "+
-		"Confirm again only if you want another change.", last.Action, last.Reason)
 	v.Form.Del("confirmed")
 	v.ask(q)
 	return false

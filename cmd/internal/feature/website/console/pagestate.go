@@ -32,6 +32,8 @@ type pageState struct {
 	r        *http.Request
 	status   int
 	template string
+	// lacksTarget means that the confirmed form has nothing to change, and not through an earlier click.
+	lacksTarget bool
 }
 
 type notice struct {

@@ -23,7 +23,7 @@ func revokeOnce(v *pageState) error {
 	err := revoke(v)
 	hasFailed := err != nil || v.status != http.StatusOK
 	token, person := v.field("token"), v.field("person")
-	if !hasFailed || !isConfirmation || !v.hasRevoked(seen, token, person) {
+	if !hasFailed || !isConfirmation || v.lacksTarget || !v.hasRevoked(seen, token, person) {
 		return err
 	}
 
@@ -45,9 +45,6 @@ func revokeOnce(v *pageState) error {
 // hasRevoked reports whether the token, or each token of the person, has gone since the question, and
 // the user has made a revocation meanwhile. After an error, the result is false.
 func (v *pageState) hasRevoked(seen int64, token, person string) bool {
-	if seen == seenAll {
-		return false // there was no token at the time of the question
-	}
 	if isLeft, err := v.hasToken(token, person); isLeft || err != nil {
 		return false
 	}
