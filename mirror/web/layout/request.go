@@ -30,3 +30,10 @@ func ReadForm(w http.ResponseWriter, r *http.Request, limit int64) (url.Values, 
 	_ = http.NewResponseController(w).SetReadDeadline(time.Time{})
 	return r.PostForm, nil
 }
+
+// KeepLastValues reduces each field of a form to its last value.
+func KeepLastValues(form url.Values) {
+	for name, values := range form {
+		form[name] = values[max(len(values)-1, 0):]
+	}
+}

@@ -99,7 +99,7 @@ func (b *browser) click(label string) {
 
 func (b *browser) fill(field, value string) {
 	b.t.Helper()
-	b.waitFor(fmt.Sprintf(`document.querySelector("main [name=%s]").value = %q`, field, value))
+	b.waitFor(fmt.Sprintf(`document.querySelector("main [name=%s]:not(button)").value = %q`, field, value))
 }
 
 // look checks that the page is accessible, on a desktop and on a phone.

@@ -66,6 +66,9 @@ func TestFormsClaimOnlyWhatHappened(t *testing.T) {
 	b.click("Review the change")
 	b.waitFor(`document.querySelector("main details")?.toggleAttribute("open", true)`)
 	b.fill("text", "rules: [{deny: example.com/second}]")
+	// A node of 0.12.0 applies the first text that it gets.
+	b.waitFor(`(apply => new FormData(apply.form, apply).get("text").includes("first"))
+		(document.querySelector(".editor button"))`)
 	b.click("Apply on all nodes")
 	b.waitText("Nothing was applied")
 	b.waitText("+rules: [{deny: example.com/second}]")
@@ -73,7 +76,9 @@ func TestFormsClaimOnlyWhatHappened(t *testing.T) {
 
 	t.Log("so does an edit during a new sign-in")
 	const last = "rules: [{deny: example.com/third}]"
+	b.fill("text", "# an edit")
 	c.outlastSession(b, "Apply on all nodes")
+	b.waitFor(`document.querySelector("main [name=text]").value == "# an edit"`)
 	b.fill("text", last)
 	b.click("Continue")
 	b.waitText("+" + last)

@@ -33,6 +33,8 @@ func OfferResend(site *layout.Site, limit int64) http.Handler {
 		if err != nil {
 			return err
 		}
+
+		layout.KeepLastValues(form) // the page shows one value of each field
 		if form.Has(layout.OnceField) {
 			form.Set(layout.OnceField, layout.NewOnce(r)) // the old value is void with its session
 		}

@@ -65,8 +65,9 @@ type Console struct{ config Config }
 // New returns a Console.
 func New(c Config) *Console { return &Console{c} }
 
-// MaxForm is the maximum size of a form, in bytes. URL encoding can triple the size of a policy.
-const MaxForm = 4 * artifact.MaxPolicyText
+// MaxForm is the maximum size of a form, in bytes. URL encoding can triple the size of a policy, and
+// the form that applies one has it twice.
+const MaxForm = 7 * artifact.MaxPolicyText
 
 const maxRows = 500 // maximum number of table rows shown on a page
 
