@@ -225,6 +225,11 @@ func (im *Importer) checkUpload(ctx context.Context, u Upload) (artifact.Manifes
 	if err := im.checkVerifiable(current); err != nil {
 		return current, err
 	}
+	// An uploaded module has no source that knows more commits than the catalog. Asking for one
+	// fails while the bucket of a restored cluster has the very upload that is being imported.
+	if c.Resolver.Source(mv.Path).IsCatalog {
+		return current, nil
+	}
 	return current, c.Guard.MayStore(ctx, current, artifact.Zip)
 }
 
