@@ -17,7 +17,7 @@ record-data: linux ## after a release: have it write the stored data that later 
 	$(IN_MEMORY) $(GO_TEST) -tags long -timeout 20m -run 'OfRelease$$/$(LAST_RELEASE)' ./cmd/e2e -release.record
 
 release-check: linux ## before a release: the tests that are too slow for each commit
-	+@.ci/stages compare race sim differential wan failover memory fuzz mutants govulncheck clients collector platforms containers published kubernetes
+	+@.ci/stages compare race sim restores differential wan failover memory fuzz mutants govulncheck clients collector platforms containers published kubernetes
 
 
 ##@ The parts of make release-check, which also runs all of failover
@@ -37,6 +37,7 @@ race: cc ssh sshd curl ## run the targets test and long with the race detector
 SEEDS = $(if $(SEED),1,24)
 FIRST = $(or $(SEED),2)
 YEARS = 48
+RESTORES = 36
 DIFFERENTIAL = 8
 LISTS = 30
 
@@ -47,6 +48,9 @@ sim: ## simulate clusters under faults: SEEDS seeds starting at FIRST, then make
 
 year: ## simulate random sequences of disasters and recoveries: YEARS seeds starting at FIRST
 	$(IN_MEMORY) $(GO_TEST) -tags long -timeout 0 -run '^TestBadYear$$' ./cmd/internal/server -year.first $(FIRST) -year.seeds $(YEARS)
+
+restores: ## restore a real node after random work and damage, and follow the printed steps: RESTORES seeds starting at FIRST
+	$(IN_MEMORY) $(GO_TEST) -tags long -timeout 0 -run '^TestRandomRestores$$' ./cmd/e2e -restores.first $(FIRST) -restores.seeds $(RESTORES)
 
 differential: ## compare the mirror with GOPROXY=direct, and remote sites with their primary mirror, for DIFFERENTIAL seeds; then LISTS upstream lists
 	$(IN_MEMORY) $(GO_TEST) -tags long -timeout 0 -run '^TestSameAsDirect$$' ./cmd/e2e -differential.first 3 -differential.seeds $(DIFFERENTIAL)

@@ -103,6 +103,26 @@ func (o *oldNode) wantServed(p *harness.Process, versions ...module.Version) {
 	}
 }
 
+// The restored node knows from the bucket that the upload exists, and so never says that it does not.
+func TestImportRescuesAnUploadThatTheBucketHasToo(t *testing.T) {
+	t.Parallel()
+	r := newRestoreRun(t, firstSeedWithBucket)
+	form, source := restoreForm{goesBack: true}, filepath.Join(r.Dir, "backup")
+	r.upload()
+	r.remove()
+	r.backUp(form, source)
+	r.upload()
+	r.waitBucket()
+	r.MustStop(r.node)
+
+	out := r.restore(form, source)
+	r.start()
+	reader, lost := harness.CompanyLogin(r.node, r.publisher), r.uploads[1]
+	r.WaitStatus(reader, zipAt(lost.Version), http.StatusServiceUnavailable)
+	r.followSteps(out, accident{knownUntil: r.step})
+	r.WantResponse(reader, zipAt(lost.Version), http.StatusOK, string(lost.zip))
+}
+
 func TestImportRescuesTheIntactVersionsOfAStoppedNode(t *testing.T) {
 	t.Parallel()
 	o := newOldNode(t)

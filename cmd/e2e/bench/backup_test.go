@@ -14,7 +14,7 @@ import (
 // TestBenchBackup is run by `make bench-backup`. It backs up a generated mirror to a directory, and
 // restores it. Each round also measures the floor. BENCH_MANIFESTS sets the number of versions
 // (default 5,000), BENCH_ROUNDS that of rounds (default 3), and BENCH_DIR the disk. BENCH_COMPARE names
-// another binary, which restores the same backup in each round.
+// another binary with the same feature level, which restores the same backup in each round.
 func TestBenchBackup(t *testing.T) {
 	t.Run("usual zips", func(t *testing.T) { benchBackup(t, newZipPool().zip) })
 	// Without the time for inflating, this shows what each version costs in a large mirror.
