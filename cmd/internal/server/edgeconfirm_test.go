@@ -119,6 +119,16 @@ func TestEdgeWhoseLinkHasJustBrokenIsSilentUntilItConfirms(t *testing.T) {
 	})
 }
 
+func TestRotationOfItsOwnTokenNamesASilentEdge(t *testing.T) {
+	withRequestSite(t, "", func(s *requestSite) {
+		s.setLinkCut(s.edgeOf(s.a1), s.a1, true)
+		time.Sleep(2 * time.Minute)
+
+		_, hash := api.NewSecret("edge")
+		s.adminAt(s.a2).wantConfirmed(api.RotateToken.Spec, fmt.Sprintf(`{"name":"edge","hash":%q}`, hash), 1, 12*time.Second)
+	})
+}
+
 func TestRestartedPrimaryKnowsItsEdges(t *testing.T) {
 	for name, tt := range map[string]struct {
 		before func(s *transferSite, primary, edge *simNode)

@@ -25,11 +25,11 @@ const (
 
 // Silent waits until all running edges have confirmed the changes that this node has applied, and
 // returns those that have not. They count as silent until they do.
-func (s *Server) Silent(ctx context.Context) []api.Edge { return s.SilentExcept(ctx, "") }
+func (s *Server) Silent(ctx context.Context) []api.Edge { return s.SilentAfterRotation(ctx, "") }
 
-// SilentExcept is like [Server.Silent], but neither waits for nor returns the edges with the named
-// token. After a revocation of their own secret, they cannot poll.
-func (s *Server) SilentExcept(ctx context.Context, token string) []api.Edge {
+// SilentAfterRotation is like [Server.Silent]. The edges with the rotated token can no longer poll, so
+// they need not confirm the change. They are returned only if they were silent before it.
+func (s *Server) SilentAfterRotation(ctx context.Context, rotated string) []api.Edge {
 	ctx = context.WithoutCancel(ctx) // after a cancellation, there would seem to be no edges
 	began := time.Now()
 
@@ -42,8 +42,8 @@ func (s *Server) SilentExcept(ctx context.Context, token string) []api.Edge {
 		s.refresh(ctx, 0)
 		s.roster.confirmByArrival(change.Audit, began)
 
-		silent := slices.DeleteFunc(s.summaries(ctx, change.Audit), func(e api.Edge) bool {
-			return e.Name == token || !hasSilentInstance(e)
+		silent := slices.DeleteFunc(s.summaries(ctx, change.Audit, rotated), func(e api.Edge) bool {
+			return !hasSilentInstance(e)
 		})
 		if markErr != nil {
 			return silent
