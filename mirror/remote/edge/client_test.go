@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -173,6 +174,28 @@ func TestStoppingEdgeReportsTheUseOfTokens(t *testing.T) {
 		centre.mu.Unlock()
 		if s.stop(); !centre.sawAny(`"used":true`) {
 			t.Error("the centre has not learned of the last use")
+		}
+	})
+}
+
+func TestSlowReportOfUsesDoesNotHideTheStop(t *testing.T) {
+	simulate(t, func(t *testing.T, centre *fakeCentre, s *site, _ string) {
+		s.want("at first", nil, ciToken)
+		pass(recheckEvery + time.Minute)
+		s.want("from the cache", nil, ciToken)
+
+		var hasStopped atomic.Bool
+		centre.answerWith(func(r *http.Request) (*http.Response, error) {
+			if r.URL.Path == ReadersPath || r.Context().Err() != nil {
+				return silent(r)
+			}
+			if bytes.Contains(bodyOf(r), []byte(`"stopped":true`)) {
+				hasStopped.Store(true)
+			}
+			return centre.answer(r)
+		})
+		if s.stop(); !hasStopped.Load() {
+			t.Error("the centre has not learned of the stop")
 		}
 	})
 }
