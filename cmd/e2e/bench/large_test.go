@@ -20,6 +20,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/guard/ledger"
 	"modmirror/mirror/guard/licence"
+	"modmirror/mirror/mirrortest/poll"
 	"modmirror/replicate"
 	"modmirror/replicate/replicatetest"
 )
@@ -115,6 +116,14 @@ func startLarge(t *testing.T, bin, stocked string, flags ...string) largeMirror 
 		t.Fatal(err)
 	}
 	t.Cleanup(m.node.Kill)
+
+	hasReadLedger := func() bool {
+		out, _ := exec.Command(bin, "who", nth(0).Path, "--data-dir", m.data).Output() // empty until then
+		return len(out) > 0
+	}
+	if !poll.WaitUntil(5*time.Minute, hasReadLedger) {
+		t.Fatalf("%s has not read its ledger:\n%s", bin, m.node.Output())
+	}
 	return m
 }
 
