@@ -79,7 +79,7 @@ func TestExitCodesOfAllCommands(t *testing.T) {
 		t.Fatal(err)
 	}
 	more := map[string]string{"token add": "--admin", "remove": "--reason x", "warm": version, "cluster shrink": "--yes",
-		"export": "--all", "cluster recover": "--show", "publish": module + " --include .",
+		"export": "--all", "cluster recover": "--show", "publish": module + " --include .", "token edit": "--read example.com",
 		"waiver request": "--reason x", "waiver decline": "--reason x", "waiver approve": "--until 7d"}
 	for name, c := range leaves(Root(config.Build{})) {
 		line := strings.Fields(name)
