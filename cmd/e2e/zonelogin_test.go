@@ -92,6 +92,24 @@ func TestLoginSurvivesTheNearestZone(t *testing.T) {
 		}
 	})
 
+	s.Subtest("a login with NETRC also serves the programs that lack it", func(t *testing.T) {
+		file := filepath.Join(s.Dir, "elsewhere")
+		logInWithNETRC := func(args ...string) string {
+			cmd := command(s.Bin, append([]string{"login", "--no-browser"}, args...)...)
+			cmd.Env = append(cmd.Env, "NETRC="+file)
+			return s.ApproveLogin(cmd, p, pasted)
+		}
+
+		s.WantContains(logInWithNETRC(), "modmirror login --netrc.")
+		s.WantContains(harness.ReadFile(t, file), "login modmirror")
+		download("editor")
+
+		s.WantContains(logInWithNETRC("--netrc"), "unset GOAUTH")
+		if out := logInWithNETRC(); strings.Contains(out, "GOAUTH") {
+			t.Errorf("a renewal forgets --netrc:\n%s", out)
+		}
+	})
+
 	s.Subtest("other commands fail over", func(*testing.T) {
 		s.WantContains(run(s.Bin, "whoami"), near.URL, far.URL, harness.CompanyHost)
 		run(s.Bin, "waiver", "list", "--server", strings.TrimPrefix(far.URL, "https://"))

@@ -80,6 +80,7 @@ over between them. The command first checks that all names are the same mirror.`
 		}
 
 		choice := loginChoice{keepsHelper: !*netrc, admin: *asAdmin}
+		choice.alsoHelper = !cmd.Flags().Changed("netrc") && login.NeedsHelperToo(request.Earlier)
 		// A repeated login keeps the earlier values of the flags that the user has not set.
 		if old := request.Earlier; old != nil {
 			choice.keepsHelper = choice.keepsHelper || old.KeepsHelper && !cmd.Flags().Changed("netrc")
@@ -109,7 +110,7 @@ over between them. The command first checks that all names are the same mirror.`
 }
 
 // loginChoice has the flags that a renewal repeats.
-type loginChoice struct{ keepsHelper, admin bool }
+type loginChoice struct{ keepsHelper, alsoHelper, admin bool }
 
 // logIn signs in and configures the go command. It changes nothing until the mirror has issued a
 // token.
@@ -126,6 +127,7 @@ func logIn(ctx context.Context, state *login.State, request login.Request, choic
 	session.Admin = choice.admin
 	session.KeepsHelper = choice.keepsHelper
 	session.Netrc = !choice.keepsHelper || !machine.HasGOAUTH()
+	session.AlsoHelper = choice.alsoHelper && !choice.keepsHelper && machine.Helper != ""
 
 	if err := session.SignIn(ctx, opts); err != nil {
 		return nil, err

@@ -45,6 +45,8 @@ type Login struct {
 
 	// Netrc is true if the go command reads the token from a netrc file.
 	Netrc bool `json:"netrc,omitzero"`
+	// AlsoHelper is true if the GOAUTH helper supplies the token too; see [NeedsHelperToo].
+	AlsoHelper bool `json:"alsoHelper,omitzero"`
 	// KeepsHelper is true if the user has chosen the GOAUTH helper, so that a renewal keeps it.
 	KeepsHelper bool `json:"keepsHelper,omitzero"`
 	// Admin is true if the user requested the admin role when logging in.

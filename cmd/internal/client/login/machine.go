@@ -61,6 +61,11 @@ func (m Machine) LogIn(ctx context.Context, s *State, l *Login) (r Result, err e
 			r.Notes = append(r.Notes, fmt.Sprintf("The netrc file cannot be written (%v), so the go command gets "+
 				"the token through GOAUTH, which is slower. To end that, make the file writable, and log in again.", err))
 		}
+		if l.Netrc && l.AlsoHelper {
+			r.Notes = append(r.Notes, "Your token is in "+l.NetrcFile+". Editors and Hugo may not see your variable "+
+				"NETRC, so the go command also gets the token through GOAUTH, which is slower. "+
+				"To end that, run modmirror login --netrc.")
+		}
 		r.Netrc = l.NetrcFile
 	}
 
@@ -79,7 +84,7 @@ func (m Machine) LogIn(ctx context.Context, s *State, l *Login) (r Result, err e
 	// The old entries are removed last, so that a running build always finds a token.
 	for _, old := range slices.DeleteFunc(replaced, hasSameEntries) {
 		r.removeEntries(s, &old)
-		if l.Netrc && !old.Netrc {
+		if l.Netrc && !l.AlsoHelper && !old.Netrc {
 			r.Notes = union(r.Notes, []string{"Your token is now in " + l.NetrcFile + ", where curl and git can read " +
 				"it too. To use the slower GOAUTH helper again, run modmirror login --netrc=false."})
 		}

@@ -20,13 +20,32 @@ func NetrcFile() (string, error) {
 	if file := os.Getenv("NETRC"); file != "" {
 		return file, nil
 	}
+	return homeNetrc()
+}
 
+func homeNetrc() (string, error) {
 	home, err := os.UserHomeDir()
 	dotted, legacy := filepath.Join(home, ".netrc"), filepath.Join(home, "_netrc")
 	if runtime.GOOS == "windows" && (exists(legacy) || !exists(dotted)) {
 		return legacy, err
 	}
 	return dotted, err
+}
+
+// NeedsHelperToo reports whether some go commands may not find a token in netrc. NETRC is often set
+// only in a shell, so that an editor lacks it, and Hugo hides it. earlier is the login to renew, or nil.
+func NeedsHelperToo(earlier *Login) bool {
+	if earlier != nil && earlier.AlsoHelper {
+		return true // this renewal may run in the environment that lacks NETRC
+	}
+
+	// If these fail, so does setNetrc.
+	file, _ := NetrcFile()
+	file, _ = filepath.Abs(file)
+	usual, _ := homeNetrc()
+
+	hasChosenFile := earlier != nil && earlier.Netrc && earlier.NetrcFile == file
+	return file != usual && !hasChosenFile
 }
 
 func exists(file string) bool {

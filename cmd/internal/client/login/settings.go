@@ -205,7 +205,7 @@ func (s *State) planList(l *Login, name string, add []string) {
 func (s *State) planAuth(helper string) {
 	entries := without(split(cmp.Or(s.Original["GOAUTH"], "netrc"), ";"), []string{"off"})
 	readsNetrc := slices.Contains(entries, "netrc")
-	allInNetrc := !slices.ContainsFunc(s.Logins, func(l Login) bool { return !l.Netrc })
+	allInNetrc := !slices.ContainsFunc(s.Logins, func(l Login) bool { return !l.Netrc || l.AlsoHelper })
 
 	switch {
 	case readsNetrc && (allInNetrc || helper == ""):
