@@ -79,12 +79,13 @@ over between them. The command first checks that all names are the same mirror.`
 			return config.Errorf("%v", err)
 		}
 
-		choice := loginChoice{keepsHelper: !*netrc, admin: *asAdmin}
+		choice := loginChoice{keepsHelper: !*netrc}
+		request.Admin = *asAdmin
 		choice.alsoHelper = !cmd.Flags().Changed("netrc") && login.NeedsHelperToo(request.Earlier)
 		// A repeated login keeps the earlier values of the flags that the user has not set.
 		if old := request.Earlier; old != nil {
 			choice.keepsHelper = choice.keepsHelper || old.KeepsHelper && !cmd.Flags().Changed("netrc")
-			choice.admin = choice.admin || old.Admin && !cmd.Flags().Changed("admin")
+			request.Admin = request.Admin || old.Admin && !cmd.Flags().Changed("admin")
 		}
 
 		opts := login.SignIn{Out: cmd.ErrOrStderr()}
@@ -109,8 +110,8 @@ over between them. The command first checks that all names are the same mirror.`
 	return cmd
 }
 
-// loginChoice has the flags that a renewal repeats.
-type loginChoice struct{ keepsHelper, alsoHelper, admin bool }
+// loginChoice says how the go command gets the token.
+type loginChoice struct{ keepsHelper, alsoHelper bool }
 
 // logIn signs in and configures the go command. It changes nothing until the mirror has issued a
 // token.
@@ -124,7 +125,6 @@ func logIn(ctx context.Context, state *login.State, request login.Request, choic
 	if err != nil {
 		return nil, err
 	}
-	session.Admin = choice.admin
 	session.KeepsHelper = choice.keepsHelper
 	session.Netrc = !choice.keepsHelper || !machine.HasGOAUTH()
 	session.AlsoHelper = choice.alsoHelper && !choice.keepsHelper && machine.Helper != ""

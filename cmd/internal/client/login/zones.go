@@ -31,6 +31,16 @@ const (
 // errOtherMirror means that a name has responded, and does not belong to the mirror.
 var errOtherMirror = errors.New("not the same mirror")
 
+// errNoLogins is an [errOtherMirror] for a name that starts no login. A load balancer may respond like
+// that while its zone is down.
+var errNoLogins = fmt.Errorf("%w", errOtherMirror)
+
+// errNoAdmins means that a name belongs to an edge, through which no admin token may pass.
+var errNoAdmins = errors.New("takes no admin token")
+
+// isRefused reports whether an error of [checkName] means that the name must get no token.
+func isRefused(err error) bool { return errors.Is(err, errOtherMirror) || errors.Is(err, errNoAdmins) }
+
 // Names returns all names that get the token, in the order of the failover.
 func (l *Login) Names() []string { return append([]string{l.URL}, l.Failover...) }
 
@@ -133,9 +143,9 @@ func readiness(ctx context.Context, name string) int {
 	return resp.StatusCode
 }
 
-// checkName returns nil if name belongs to the mirror at issuer, and [errOtherMirror] if it does not.
-// After any other error, that is unknown.
-func checkName(ctx context.Context, issuer, name string) error {
+// checkName returns nil if name may get a token of the mirror at issuer. After an error for which
+// [isRefused] is false, that is unknown.
+func checkName(ctx context.Context, issuer, name string, isAdmin bool) error {
 	if name == issuer {
 		return nil
 	}
@@ -143,9 +153,13 @@ func checkName(ctx context.Context, issuer, name string) error {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
 
-	started, err := api.StartLogin.Call(ctx, &Login{URL: name}, api.DeviceStart{Label: "probe", Probe: true})
+	probe := api.DeviceStart{Label: "probe", Probe: true, Admin: isAdmin}
+	started, err := api.StartLogin.Call(ctx, &Login{URL: name}, probe)
+	if isAdmin && Status(err) == http.StatusForbidden {
+		return fmt.Errorf("%s %w: %v", name, errNoAdmins, err)
+	}
 	if isPermanent(err) || errors.Is(err, errNoMirror) {
-		return fmt.Errorf("%s and %s are %w: %v", issuer, name, errOtherMirror, err)
+		return fmt.Errorf("%s and %s are %w: %v", issuer, name, errNoLogins, err)
 	}
 	if err != nil {
 		return err
@@ -162,11 +176,11 @@ func checkName(ctx context.Context, issuer, name string) error {
 }
 
 // checkNames runs [checkName] for all names at once.
-func checkNames(ctx context.Context, issuer string, names []string) map[string]error {
+func checkNames(ctx context.Context, issuer string, names []string, isAdmin bool) map[string]error {
 	errs := make([]error, len(names))
 	var checks sync.WaitGroup
 	for i, name := range names {
-		checks.Go(func() { errs[i] = checkName(ctx, issuer, name) })
+		checks.Go(func() { errs[i] = checkName(ctx, issuer, name, isAdmin) })
 	}
 	checks.Wait()
 
@@ -181,6 +195,8 @@ func checkNames(ctx context.Context, issuer string, names []string) map[string]e
 type Request struct {
 	// Earlier is the latest login that has one of the names, or nil.
 	Earlier *Login
+	// Admin is true if the token is to have the admin role.
+	Admin bool
 
 	required []string // the names that the user means
 	names    []string // required, and those that the earlier login adds
@@ -230,10 +246,10 @@ func (m Machine) NewLogin(ctx context.Context, s *State, q Request) (l *Login, n
 		listed = union(m.listedBeside(q.names, goEnv["GOPROXY"]), m.listedBeside(q.names, m.Getenv("GOPROXY")))
 	}
 
-	errs := checkNames(ctx, issuer, union(q.names, listed))
+	errs := checkNames(ctx, issuer, union(q.names, listed), q.Admin)
 	isSameMirror := func(name string) bool {
-		isUnknown := errs[name] != nil && !errors.Is(errs[name], errOtherMirror)
-		return errs[name] == nil || isUnknown && s.hasChecked(name, errs)
+		isUnknown := errs[name] != nil && !isRefused(errs[name])
+		return errs[name] == nil || isUnknown && s.hasChecked(name, errs, q.Admin)
 	}
 
 	var names []string
@@ -241,9 +257,11 @@ func (m Machine) NewLogin(ctx context.Context, s *State, q Request) (l *Login, n
 		switch err := errs[name]; {
 		case isSameMirror(name):
 			names = append(names, name)
-		case !errors.Is(err, errOtherMirror):
+		case !isRefused(err), errors.Is(err, errNoLogins) && s.hasChecked(name, errs, q.Admin):
 			notes = append(notes, fmt.Sprintf("%s is left out, because it cannot be checked now (%v). "+
 				"When it is back, run modmirror login '%s'", name, err, strings.Join(q.names, "|")))
+		case slices.Contains(q.required, name) && errors.Is(err, errNoAdmins):
+			return nil, nil, fmt.Errorf("%w; nothing has changed: leave that name out, or add --admin=false", err)
 		case slices.Contains(q.required, name):
 			return nil, nil, fmt.Errorf("%w; nothing has changed: run modmirror login with the names of one mirror", err)
 		default:
@@ -253,7 +271,7 @@ func (m Machine) NewLogin(ctx context.Context, s *State, q Request) (l *Login, n
 
 	// The check protects against mistakes, but a hostile proxy could relay it. So a name in GOPROXY
 	// gets the token only once the user has logged in to it.
-	l = &Login{URL: names[0], Failover: names[1:], endpoint: issuer}
+	l = &Login{URL: names[0], Failover: names[1:], Admin: q.Admin, endpoint: issuer}
 	for _, name := range listed {
 		switch {
 		case !isSameMirror(name):
@@ -287,25 +305,33 @@ func (m Machine) listedBeside(names []string, list string) (others []string) {
 	return without(others, names)
 }
 
-// hasChecked reports whether an earlier login has checked name against one that has passed now.
-func (s *State) hasChecked(name string, errs map[string]error) bool {
+// hasChecked reports whether an earlier login has checked name against one that has passed now. For
+// an admin, only an admin's login counts.
+func (s *State) hasChecked(name string, errs map[string]error, isAdmin bool) bool {
 	hasPassed := func(other string) bool {
 		err, isChecked := errs[other]
 		return isChecked && err == nil
 	}
 	return slices.ContainsFunc(s.Logins, func(l Login) bool {
 		checked := union(l.Names(), l.Listed)
-		return slices.Contains(checked, name) && slices.ContainsFunc(checked, hasPassed)
+		return (l.Admin || !isAdmin) && slices.Contains(checked, name) && slices.ContainsFunc(checked, hasPassed)
 	})
 }
 
 // proxyFor returns the mirror's entries for GOPROXY: those that the user has typed, or else those in
 // the current value, or else those of the earlier login.
 func (l *Login) proxyFor(q Request, current string) string {
-	typed := slices.DeleteFunc(slices.Clone(q.entries), func(entry string) bool { return !l.isEntry(entry) })
-	kept, _ := l.cutOwnEntries(current)
+	isForeign := func(entry string) bool { return !l.isEntry(entry) }
+	typed := slices.DeleteFunc(slices.Clone(q.entries), isForeign)
+
+	// A name that is left out must not take the names behind it along.
+	mirror := Login{URL: l.URL, Failover: union(l.Failover, q.names), Listed: l.Listed}
+	kept, _ := mirror.cutOwnEntries(current)
 	if kept == "" && q.Earlier != nil {
-		kept, _ = l.cutOwnEntries(q.Earlier.Proxy)
+		kept, _ = mirror.cutOwnEntries(q.Earlier.Proxy)
+	}
+	if entries := proxiesOf(kept); slices.ContainsFunc(entries, isForeign) {
+		kept = strings.Join(slices.DeleteFunc(entries, isForeign), "|")
 	}
 	return cmp.Or(strings.Join(typed, "|"), kept, l.Address())
 }

@@ -9,13 +9,14 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 
 	"modmirror/cmd/internal/api"
 )
 
 // zoneLaptop has fake mirrors. $A, $B and $C are names of one, and $X is another. $Q is a name of the
-// first that has no quorum, and $W is a web server.
+// first that has no quorum, $E is its edge, and $W is a web server.
 type zoneLaptop struct {
 	t      *testing.T
 	state  *State
@@ -23,26 +24,33 @@ type zoneLaptop struct {
 	env    settings
 	urls   settings
 	closed map[string]func()
+	empty  sync.Map // the names whose load balancer has no node left
 }
 
 func newZoneLaptop(t *testing.T) *zoneLaptop {
 	z := &zoneLaptop{t: t, state: new(State), goEnv: settings{}, env: settings{}, urls: settings{}, closed: map[string]func(){}}
-	for name, cluster := range (settings{"A": "one", "B": "one", "C": "one", "Q": "one", "X": "two", "W": ""}) {
+	for name, cluster := range (settings{"A": "one", "B": "one", "C": "one", "Q": "one", "E": "one", "X": "two", "W": ""}) {
 		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if r.Header.Get("Authorization") != "" {
 				t.Errorf("%s gets a token during the check", name)
 			}
 
-			var poll api.DevicePoll
-			_ = json.NewDecoder(r.Body).Decode(&poll) // only a poll has this body
+			var body struct {
+				DeviceCode string
+				Admin      bool
+			}
+			_ = json.NewDecoder(r.Body).Decode(&body) // not each request has a body
+			_, isEmpty := z.empty.Load(name)
 			switch {
-			case cluster == "":
+			case cluster == "", isEmpty:
 				http.NotFound(w, r)
+			case name == "E" && body.Admin:
+				w.WriteHeader(http.StatusForbidden)
 			case name == "Q" && r.URL.Path == "/readyz":
 				w.WriteHeader(http.StatusServiceUnavailable)
 			case r.URL.Path != api.PollLogin.Path:
 				fmt.Fprintf(w, `{"deviceCode":%q}`, cluster)
-			case poll.DeviceCode == cluster:
+			case body.DeviceCode == cluster:
 				fmt.Fprint(w, `{"state":"pending"}`)
 			default:
 				fmt.Fprint(w, `{"state":"expired"}`)
@@ -58,24 +66,26 @@ func (z *zoneLaptop) expand(text string) string {
 	return os.Expand(text, func(name string) string { return z.urls[name] })
 }
 
-// run takes a step: "login ADDRESS", "down NAME", "set GOPROXY" or "export GOPROXY". It returns the
-// notes or the error of a login.
+// run takes a step: "login ADDRESS", "admin ADDRESS", "down NAME", "empty NAME", "set GOPROXY" or
+// "export GOPROXY". It returns the notes or the error of a login.
 func (z *zoneLaptop) run(step string) string {
 	verb, arg, _ := strings.Cut(z.expand(step), " ")
 	switch verb {
 	case "down":
 		z.closed[arg]()
+	case "empty":
+		z.empty.Store(arg, true)
 	case "set":
 		z.goEnv["GOPROXY"] = arg
 	case "export":
 		z.env["GOPROXY"] = arg
-	case "login":
-		return z.logIn(arg)
+	case "login", "admin":
+		return z.logIn(arg, verb == "admin")
 	}
 	return ""
 }
 
-func (z *zoneLaptop) logIn(address string) string {
+func (z *zoneLaptop) logIn(address string, isAdmin bool) string {
 	m := Machine{Go: Go{File: filepath.Join(z.t.TempDir(), "env")}, Getenv: func(name string) string { return z.env[name] }}
 	if err := writePrivate(m.File, []byte("GOPROXY="+z.goEnv["GOPROXY"])); err != nil {
 		z.t.Fatal(err)
@@ -85,6 +95,7 @@ func (z *zoneLaptop) logIn(address string) string {
 	if err != nil {
 		return err.Error()
 	}
+	q.Admin = isAdmin
 	l, notes, err := m.NewLogin(z.t.Context(), z.state, q)
 	if err != nil {
 		return err.Error()
@@ -131,6 +142,16 @@ func TestLoginWithSeveralNames(t *testing.T) {
 		"all names are down":     {"login $A|$B; down A; down B; login", "$A|$B", "$A|$B", ""},
 
 		"a name was checked against another mirror": {"login $A|$B; down A; login $X|$A", "$X", "$A|$B $X", "$A is left out"},
+
+		"a balancer responds with 404": {"login $A|$B|$C; empty B; login", "$A|$C", "$A|$C", "login '$A|$B|$C'"},
+		"the first one does":           {"login $A|$B|$C; empty A; login", "$B|$C", "$B|$C", "signed in at $B"},
+
+		"an edge":                      {"login $E|$A", "$E|$A", "$E|$A", ""},
+		"an admin names an edge":       {"admin $A|$E", "", "", "$E takes no admin token"},
+		"an admin leaves the edge":     {"login $E|$A; admin $A", "$A", "$A", "$E is left out"},
+		"also if the edge is down":     {"login $E|$A; down E; admin $A", "$A", "$A", "$E is left out"},
+		"an admin has an edge's login": {"login $E; set $A|$E; admin $A", "$A", "$E $A", ""},
+		"an admin's zone is down":      {"admin $A|$B; down A; admin", "$A|$B", "$A|$B", ""},
 
 		"the user's second try stays":  {"login $A; set $A|$A/; login; login", "$A|$A/", "$A", ""},
 		"/uncompressed stays":          {"login $A; set $A/uncompressed; login", "$A/uncompressed", "$A", ""},
