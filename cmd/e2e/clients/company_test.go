@@ -34,7 +34,7 @@ const (
 	pinnedLib     = "github.com/acme/pinned"
 	pinnedVersion = "v0.1.1-0.20240102030405-abcdef012345"
 
-	goRelease = "go1.26.1" // the version in the manual
+	goRelease = "go1.27.5" // the version in the manual
 )
 
 // company is a running mirror with its sources.
