@@ -16,6 +16,38 @@ import (
 	"modmirror/cmd/e2e/harness"
 )
 
+func TestLoginChecksEachNodeOfACluster(t *testing.T) {
+	t.Parallel()
+	s := harness.NewCompany(t, 3)
+	s.StartNodes(s.Nodes...)
+	s.WaitVoters(3)
+	a, b, c := s.Nodes[0], s.Nodes[1], s.Nodes[2]
+	s.WantStatus(c.Process, zipAt(s.AddPublic("check")), http.StatusOK)
+	pasted := strings.TrimSpace(s.MustRun(s.ArgsFor(c, "token", "add", "dev", "--read", "*")...))
+	follower := newCopy(s.Site, c.URL).start()
+
+	goEnv := s.Write("go.env", "GOSUMDB="+s.DB.Key()+"\n")
+	command := func(args ...string) *exec.Cmd {
+		cmd := exec.CommandContext(t.Context(), s.Bin, args...)
+		cmd.Dir, cmd.Env = s.Dir, append(s.Env(), "GOENV="+goEnv)
+		return cmd
+	}
+	all := "You are logged in to " + a.URL + " and " + b.URL + " and " + c.URL + "."
+
+	out, _ := command("login", "--no-browser", a.URL+"|"+follower.URL).CombinedOutput()
+	s.WantContains(string(out), "not the same mirror")
+
+	s.WantContains(s.ApproveLogin(command("login", "--no-browser", a.URL+"|"+b.URL+"|"+c.URL), c.Process, pasted), all)
+
+	a.Kill()
+	s.WaitLeader()
+	s.WantContains(s.ApproveLogin(command("login", "--no-browser"), c.Process, pasted), all)
+
+	// The dead node might have the follower's login, so the check has no result.
+	s.WantContains(s.ApproveLogin(command("login", "--no-browser", b.URL+"|"+follower.URL), c.Process, pasted),
+		follower.URL+" is left out")
+}
+
 func TestLoginSurvivesTheNearestZone(t *testing.T) {
 	t.Parallel()
 	s := harness.NewCompany(t, 0)
