@@ -120,7 +120,7 @@ func (r *run) listToolchains(ctx context.Context, required bool) (listed []toolc
 func (r *run) addRelease(release string, origin modlist.Origin) {
 	if release == "" {
 		it := r.item(latestToolchain)
-		it.err = cmp.Or[error](it.err, &versionError{text: "the mirror lists no Go release; name one, as in go@1.26.1"})
+		it.err = cmp.Or[error](it.err, &versionError{text: "the mirror lists no Go release; name one, as in go@1.27.5"})
 		return
 	}
 

@@ -85,7 +85,7 @@ func (q Removal) Parse() (artifact.Removal, error) {
 
 	switch {
 	case isGoRelease && !q.Undo:
-		return r, fmt.Errorf("%s has a version for each platform; name one such as v0.0.1-go1.26.3.linux-amd64, or use a deny rule",
+		return r, fmt.Errorf("%s has a version for each platform; name one such as v0.0.1-go1.27.5.linux-amd64, or use a deny rule",
 			toolchain)
 	case err == nil:
 		r.Module = mv

@@ -229,7 +229,7 @@ func (l *List) addGoQuery(query string) error {
 	case version.IsValid(name) && !strings.Contains(name, "-"):
 		l.addRelease(name, GoQuery)
 	default:
-		return fmt.Errorf("%.40q is not a Go version; write go@1.26.1, go@1.26 or go@latest", query)
+		return fmt.Errorf("%.40q is not a Go version; write go@1.27.5, go@1.27 or go@latest", query)
 	}
 	return nil
 }

@@ -80,7 +80,7 @@ func (s server) serve(w mirror.Exchange, r *http.Request) error {
 	name, isSum := strings.CutSuffix(strings.TrimPrefix(r.URL.Path, prefix), dl.SumSuffix)
 	t, ok := dl.ParseName(name)
 	if !ok {
-		return artifact.NotExist("%.80q is not an archive such as go1.26.1.linux-amd64.tar.gz, or .zip for Windows", name)
+		return artifact.NotExist("%.80q is not an archive such as go1.27.5.linux-amd64.tar.gz, or .zip for Windows", name)
 	}
 
 	// If setup-go cannot read the index, it requests "go-version: 1.26" as go1.26.
