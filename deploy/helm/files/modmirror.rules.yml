@@ -1,21 +1,22 @@
 # Alerts for Prometheus 2.40 or newer. The scrape job must be named modmirror and have every node as a target; see docs/monitoring.md.
 # Page the operator for critical alerts. Warnings can wait for working hours.
 # The certificate alerts warn when the node does, and turn critical in the last seventh of that period. Older nodes get 7 days.
-# The comment above an alert also appears in docs/reference-monitoring.md.
+# The comment above an alert also appears in docs/reference-monitoring.md. The one inside it gives background and the reasons for its numbers.
 groups:
   - name: modmirror-trust
     rules:
-      # The database has signed two contradicting histories, so it is dishonest or its key was stolen.
       # It fires until you run modmirror sumdb ack-fork.
       - alert: ModmirrorForked
+        # The database has signed two contradicting histories, so it is dishonest or its key was stolen.
         expr: max by (job) (modmirror_replicate_frozen_databases) > 0
         labels: {severity: critical}
         annotations:
           summary: A checksum database has forked; new versions are refused
           runbook_url: docs/troubleshooting.md#a-checksum-database-has-forked
       # Your private checksum database cannot sign, for example because no running node has its key, or most witnesses are down.
-      # Clients that use it get 503 for new versions. A node that merely lags behind the others does not trigger the alert.
+      # Clients that use it get 503 for new versions.
       - alert: ModmirrorOwnSumDBUnsigned
+        # A node that merely lags behind the others does not trigger the alert.
         expr: max by (job, name) (modmirror_own_sumdb_signed_records and modmirror_own_sumdb_stalled > 0) == max by (job, name) (modmirror_own_sumdb_signed_records)
         for: 5m
         labels: {severity: critical}
@@ -52,30 +53,30 @@ groups:
         annotations:
           summary: An advisory feed reports malware in a version that clients have downloaded; modmirror affected --malicious lists them
           runbook_url: docs/policy.md#when-a-downloaded-version-turns-bad
-      # It fires if the upstream flags over 10 stored modules within an hour, which may be an error of the upstream.
       - alert: ModmirrorMalwareSuspects
+        # It fires if the upstream flags over 10 stored modules within an hour, which may be an error of the upstream.
         expr: modmirror_problems{kind="malware-suspects"} > 0
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} still serves versions that the upstream calls malicious, because there are too many to block automatically"
           runbook_url: docs/troubleshooting.md#a-version-is-blocked-as-malware
-      # The mirror fetched them from the upstream before you declared their path private.
-      # It refuses them until you confirm them as yours (adopt), or reject them permanently (disown).
       - alert: ModmirrorPrivateShadowed
+        # The mirror fetched them from the upstream before you declared their path private.
+        # It refuses them until you confirm them as yours (adopt), or reject them permanently (disown).
         expr: max by (job) (modmirror_problems{kind="shadowed"}) > 0
         labels: {severity: warning}
         annotations:
           summary: Public versions are stored under a private entry; adopt or disown them
           runbook_url: docs/private-modules.md#public-versions-under-a-private-entry
-      # A stored version keeps its content. Find out who moved the tag, and then dismiss the alarm.
       - alert: ModmirrorTagMoved
+        # A stored version keeps its content. Find out who moved the tag, and then dismiss the alarm.
         expr: max by (job) (modmirror_problems{kind="moved-tag"}) > 0
         labels: {severity: warning}
         annotations:
           summary: A version tag of a private repository was moved; modmirror audit names it
           runbook_url: docs/private-modules.md#a-tag-was-moved
-      # A source sent other hashes for a stored version, for example because two checksum databases disagree.
       - alert: ModmirrorConflict
+        # A source sent other hashes for a stored version, for example because two checksum databases disagree.
         expr: max by (job) (delta(modmirror_replicate_conflicts[1h])) > 0
         labels: {severity: critical}
         annotations:
@@ -103,8 +104,8 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} received invalid data from another node; its log names the sender"
           runbook_url: docs/troubleshooting.md#another-node-sends-invalid-data
-      # The cause is a faulty intermediate cache, or an attack.
       - alert: ModmirrorVerificationFailed
+        # The cause is a faulty intermediate cache, or an attack.
         expr: >-
           sum by (job) (increase(modmirror_mirror_verification_failures_total{reason!="peer"}[1h])) > 0
           or sum by (job) (increase(modmirror_sumdb_bad_tiles_total[1h])) > 0
@@ -127,16 +128,17 @@ groups:
         annotations:
           summary: "The source of the private modules {{ $labels.match }} refuses the credentials of the mirror; see modmirror status"
           runbook_url: docs/troubleshooting.md#a-source-of-private-modules-refuses-the-mirror
-      # Nodes request the head about once an hour, and retry a failure within a minute, so many attempts have failed.
       - alert: ModmirrorTreeHeadOld
+        # Nodes request the head about once an hour, and retry a failure within a minute, so many attempts have failed.
         expr: time() - max by (job, database) (modmirror_sumdb_head_checked_timestamp_seconds) > 2 * 3600
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: No source has confirmed the tree head of {{ $labels.database }} for two hours
           runbook_url: docs/troubleshooting.md#the-tree-head-is-old
-      # Tiles normally arrive within seconds. The node needs them to serve lookups offline.
+      # The node needs them to serve lookups offline.
       - alert: ModmirrorTilesBehind
+        # Tiles normally arrive within seconds.
         expr: modmirror_sumdb_tiles_behind > 0
         for: 30m
         labels: {severity: warning}
@@ -146,24 +148,24 @@ groups:
 
   - name: modmirror-cluster
     rules:
-      # Nodes that are down export no metrics, so no other critical alert fires.
       - alert: ModmirrorAllDown
+        # Nodes that are down export no metrics, so no other critical alert fires.
         expr: max by (job) (up{job="modmirror"}) == 0 or absent(up{job="modmirror"})
         for: 2m
         labels: {severity: critical}
         annotations:
           summary: All nodes are down, or the scrape job has no targets
           runbook_url: docs/troubleshooting.md#a-node-is-down
-      # The delay allows for a restart, which takes up to 5 minutes with --drain-timeout=5m, and some more to open a large catalog.
       - alert: ModmirrorDown
+        # The delay allows for a restart, which takes up to 5 minutes with --drain-timeout=5m, and some more to open a large catalog.
         expr: up{job="modmirror"} == 0
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} is down"
           runbook_url: docs/troubleshooting.md#a-node-is-down
-      # A normal election takes at most 15 s, and does not trigger it.
       - alert: ModmirrorNoLeader
+        # A normal election takes at most 15 s, and does not trigger it.
         expr: max by (job) (modmirror_replicate_has_leader) == 0
         for: 1m
         labels: {severity: critical}
@@ -185,23 +187,26 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot reach a node that is running"
           runbook_url: docs/troubleshooting.md#a-node-cannot-reach-another
-      # It fires if every node reports a voter that is unreachable or cannot write, and shows the lowest count. The delay allows for a restart.
       - alert: ModmirrorVoterLost
+        # It fires if every node reports a voter that is unreachable or cannot write, and shows the lowest count.
+        # The delay allows for a restart.
         expr: (min by (job) (modmirror_cluster_failed_voters) or min by (job) (modmirror_cluster_members{role="voter",alive="false"})) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "Voters that are unreachable or cannot write: {{ $value }}"
           runbook_url: docs/troubleshooting.md#a-node-is-down
-      # It fires above six elections. A rolling restart of five nodes causes at most five.
+      # It fires above six elections.
       - alert: ModmirrorLeaderUnstable
+        # A rolling restart of five nodes causes at most five elections.
         expr: max by (job) (changes(modmirror_replicate_term[30m])) > 6
         labels: {severity: warning}
         annotations:
           summary: The leader changed {{ $value }} times in half an hour
           runbook_url: docs/troubleshooting.md#the-leader-changes-often
-      # Blobs normally reach all nodes within seconds. If a new node is still copying, remove no other node.
+      # If a new node is still copying, remove no other node.
       - alert: ModmirrorBlobsMissing
+        # Blobs normally reach all nodes within seconds.
         expr: modmirror_blobs_missing > 0
         for: 30m
         labels: {severity: warning}
@@ -216,9 +221,10 @@ groups:
         annotations:
           summary: The catalog of {{ $labels.instance }} is {{ $value }} changes behind
           runbook_url: docs/troubleshooting.md#a-node-does-not-catch-up
-      # These responses have Modmirror-Committed: false. They are verified, but stored on one node only.
+      # They are verified, but stored on one node only.
       # It fires when one has waited two minutes for its commit.
       - alert: ModmirrorUncommitted
+        # The responses have Modmirror-Committed: false.
         expr: >-
           sum by (job) (increase(modmirror_mirror_uncommitted_answers_total[10m])
             unless last_over_time(modmirror_mirror_backlog_age_seconds[10m]) < 120) > 0
@@ -234,8 +240,9 @@ groups:
         annotations:
           summary: The cluster refuses {{ $labels.instance }}
           runbook_url: docs/reference-monitoring.md#reasons-for-a-refused-connection-between-nodes
-      # The class is the reason for the refusal. Refusals for a few seconds are normal while nodes start.
+      # The class is the reason for the refusal.
       - alert: ModmirrorPeersRefused
+        # Refusals for a few seconds are normal while nodes start.
         expr: sum by (job, class) (increase(modmirror_peer_refusals_total[10m])) > 0
         for: 15m
         labels: {severity: warning}
@@ -297,33 +304,34 @@ groups:
         annotations:
           summary: Zone {{ $labels.zone }} is missing artifacts that were committed {{ $value | humanizeDuration }} ago
           runbook_url: docs/troubleshooting.md#a-zone-is-behind
-      # The delay allows for the restart of a zone's only node.
       - alert: ModmirrorZoneSilent
+        # The delay allows for the restart of a zone's only node.
         expr: min by (job, zone) (modmirror_cluster_zone_members{alive="true"}) == 0
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: Zone {{ $labels.zone }} is unreachable from at least one node
           runbook_url: docs/cluster.md#a-zone-is-lost
-      # The number is an upper estimate. An unreachable zone is assumed to lack all blobs committed since the last contact.
+      # The number is an upper estimate.
       - alert: ModmirrorUnderReplicated
+        # An unreachable zone is assumed to lack all blobs committed since the last contact.
         expr: min by (job) (modmirror_cluster_under_replicated_blobs{missing_in="zone",bound="most"}) > 0
         for: 1h
         labels: {severity: warning}
         annotations:
           summary: Up to {{ $value }} blobs have been missing in at least one zone for an hour
           runbook_url: docs/troubleshooting.md#a-zone-is-behind
-      # Unlike ModmirrorDiverged, this also fires when there is no quorum to decide which node is wrong.
       - alert: ModmirrorRootsDiffer
+        # Unlike ModmirrorDiverged, this also fires when there is no quorum to decide which node is wrong.
         expr: max by (job, instance) (modmirror_cluster_roots_differ) > 0
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "Nodes whose catalog differs from that of {{ $labels.instance }}: {{ $value }}"
           runbook_url: docs/troubleshooting.md#a-node-has-diverged
-      # It fires if that traffic exceeds both 1 GB and 1.5 times the bytes that nodes accepted from each other.
-      # Transfers are then being interrupted or rejected, and sent again.
       - alert: ModmirrorWANWasted
+        # It fires if that traffic exceeds both 1 GB and 1.5 times the bytes that nodes accepted from each other.
+        # Such transfers are being interrupted or rejected, and sent again.
         expr: >-
           sum by (job) (increase(modmirror_peer_wan_bytes_total{kind="blobs"}[1h])) > 1.5 * sum by (job) (increase(modmirror_mirror_peer_bytes_total[1h]))
           and sum by (job) (increase(modmirror_peer_wan_bytes_total{kind="blobs"}[1h])) > 1000 * 1000 * 1000
@@ -335,16 +343,17 @@ groups:
   # Only a mirror that follows another one has these metrics.
   - name: modmirror-feed
     rules:
-      # The node keeps retrying, at least once a minute. The delay allows for a restart of the followed mirror.
+      # The node keeps retrying, at least once a minute.
       - alert: ModmirrorFeedFailing
+        # The delay allows for a restart of the followed mirror.
         expr: max by (job) (modmirror_feed_failing) == 1
         for: 15m
         labels: {severity: warning}
         annotations:
           summary: Fetching from the followed mirror fails
           runbook_url: docs/remote-sites.md#a-follower-stops-or-falls-behind
-      # It fires if the cluster has a leader, but all nodes with --follow are down.
       - alert: ModmirrorFeedNotFollowed
+        # It fires if the cluster has a leader, but all nodes with --follow are down.
         expr: >-
           max by (job) (modmirror_feed_leading or (up == 0 and on (job, instance) last_over_time(modmirror_feed_leading[7d]))) == 0
           and on (job) max by (job) (modmirror_replicate_has_leader) == 1
@@ -380,15 +389,15 @@ groups:
 
   - name: modmirror-disk
     rules:
-      # A write failed or hangs. After a failed write, the node cannot know what reached the disk, and needs a restart.
       - alert: ModmirrorDiskFault
+        # A write failed or hangs. After a failed write, the node cannot know what reached the disk, and needs a restart.
         expr: modmirror_replicate_fault == 1
         labels: {severity: critical}
         annotations:
           summary: The disk of {{ $labels.instance }} failed; the node has stopped writing
           runbook_url: docs/troubleshooting.md#the-disk-failed
-      # Full means less than 100 MiB (2% of a small disk) or 1,000 inodes free, or a write that failed for lack of space.
       - alert: ModmirrorDiskFull
+        # Full means less than 100 MiB (2% of a small disk) or 1,000 inodes free, or a write that failed for lack of space.
         expr: modmirror_replicate_disk_full == 1 or modmirror_disk_full == 1
         labels: {severity: critical}
         annotations:
@@ -402,8 +411,8 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is low on disk space"
           runbook_url: docs/troubleshooting.md#the-disk-is-full
-      # It fires only if less than 40% of the disk is free, so a burst of downloads to a mostly empty disk does not trigger it.
       - alert: ModmirrorDiskFillsUp
+        # It fires only if less than 40% of the disk is free, so a burst of downloads to a mostly empty disk does not trigger it.
         expr: >-
           predict_linear(modmirror_disk_free_bytes[6h], 4 * 86400) < 0
           and modmirror_disk_free_bytes / modmirror_disk_total_bytes < 0.4
@@ -413,24 +422,24 @@ groups:
           summary: The disk of {{ $labels.instance }} will be full within four days at the rate of the last six hours
           runbook_url: docs/troubleshooting.md#the-disk-is-full
 
-      # The blob is repaired automatically, but the disk may be failing.
       - alert: ModmirrorBadBlob
+        # The blob is repaired automatically, but the disk may be failing.
         expr: sum by (job, instance) (increase(modmirror_mirror_bad_blobs_total[6h])) > 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} found damaged blobs; check its disk"
           runbook_url: docs/troubleshooting.md#a-stored-blob-is-damaged
-      # A repair takes seconds if any node or the upstream has the blob.
       - alert: ModmirrorBlobNotHealed
+        # A repair takes seconds if any node or the upstream has the blob.
         expr: modmirror_mirror_unhealed_blobs > 0
         for: 1h
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} damaged blobs on {{ $labels.instance }} could not be repaired"
           runbook_url: docs/troubleshooting.md#a-stored-blob-is-damaged
-      # It fires if a blob has gone unchecked for 1.5 times --scrub-every, by default 45 days.
-      # It also fires if --scrub-limit is too low to read all blobs in time.
       - alert: ModmirrorScrubLate
+        # It fires if a blob has gone unchecked for 1.5 times --scrub-every, by default 45 days.
+        # It also fires if --scrub-limit is too low to read all blobs in time.
         expr: >-
           modmirror_mirror_scrub_oldest_seconds > 1.5 * modmirror_mirror_scrub_period_seconds and modmirror_mirror_scrub_period_seconds > 0
           or modmirror_mirror_scrub_late == 1
@@ -446,8 +455,8 @@ groups:
         annotations:
           summary: The scrub of {{ $labels.instance }} is stuck
           runbook_url: docs/troubleshooting.md#the-scrub-is-late
-      # It fires if over 12 runs have failed in the last six hours, and none has succeeded.
       - alert: ModmirrorGarbageNotCollected
+        # It fires if over 12 runs have failed in the last six hours, and none has succeeded.
         expr: >-
           sum by (job, instance) (increase(modmirror_mirror_garbage_passes_total{outcome="failed"}[6h])) > 12
           and sum by (job, instance) (increase(modmirror_mirror_garbage_passes_total{outcome="done"}[6h])) == 0
@@ -455,8 +464,8 @@ groups:
         annotations:
           summary: Garbage collection fails on {{ $labels.instance }}
           runbook_url: docs/troubleshooting.md#garbage-is-not-collected
-      # It never fires without --max-size.
       - alert: ModmirrorOverSizeLimit
+        # It never fires without --max-size.
         expr: max by (job) (modmirror_room_zip_bytes - modmirror_room_limit_bytes) > 0
         for: 6h
         labels: {severity: warning}
@@ -474,16 +483,16 @@ groups:
 
   - name: modmirror-service
     rules:
-      # It fires from the third restart, so an upgrade and its rollback do not trigger it.
       - alert: ModmirrorRestarts
+        # It fires from the third restart, so an upgrade and its rollback do not trigger it.
         expr: changes(process_start_time_seconds{job="modmirror"}[1h]) > 2
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} started {{ $value }} times in an hour"
           runbook_url: docs/troubleshooting.md#a-node-restarts-again-and-again
       # It fires above 5%, if the mirror gets over 12 requests a minute. Web pages and health checks do not count.
-      # An upstream outage alone usually stays below 5%, because it affects only new versions.
       - alert: ModmirrorErrors
+        # An upstream outage alone usually stays below 5%, because it affects only new versions.
         expr: >-
           sum by (job) (rate(modmirror_mirror_requests_total{class!="page",code=~"5.."}[5m]))
           / sum by (job) (rate(modmirror_mirror_requests_total{class!="page"}[5m])) > 0.05
@@ -503,8 +512,8 @@ groups:
         annotations:
           summary: "{{ $value | humanizePercentage }} of upstream requests fail; stored modules are still served"
           runbook_url: docs/troubleshooting.md#the-upstream-does-not-respond
-      # It does not fire while one node has access, because that node fetches for all. The delay allows for a restart of the source.
       - alert: ModmirrorPrivateUpstreamSilent
+        # It does not fire while one node has access, because that node fetches for all. The delay allows for a restart of the source.
         expr: min by (job, match) (modmirror_private_upstream_silent) > 0
         for: 15m
         labels: {severity: warning}
@@ -518,8 +527,8 @@ groups:
         annotations:
           summary: The upstream refuses every request of {{ $labels.instance }}; stored modules are still served
           runbook_url: docs/troubleshooting.md#the-upstream-refuses-the-mirror
-      # The node knows of the change from other nodes, but cannot store it, for example on a full disk. It fails its readiness check.
       - alert: ModmirrorRulesOutdated
+        # The node knows of the change from other nodes, but cannot store it, for example on a full disk. It fails its readiness check.
         expr: modmirror_problems{kind="outdated"} > 0
         for: 5m
         labels: {severity: warning}
@@ -534,8 +543,8 @@ groups:
         annotations:
           summary: The nightly backup has not succeeded for two days
           runbook_url: docs/troubleshooting.md#the-backups-have-stopped
-      # It fires once, however many nodes are affected. While the leader cannot write, builds continue, but the backup falls behind.
       - alert: ModmirrorBucketFailing
+        # It fires once, however many nodes are affected. While the leader cannot write, builds continue, but the backup falls behind.
         expr: max by (job) (modmirror_problems{kind="bucket"}) > 0
         for: 5m
         labels: {severity: warning}
@@ -548,8 +557,8 @@ groups:
         annotations:
           summary: The SAS for the bucket has expired or expires soon
           runbook_url: docs/storage.md#credentials-and-permissions
-      # Until a first upload is complete, keep your other backup.
       - alert: ModmirrorBucketBehind
+        # Until a first upload is complete, keep your other backup.
         expr: max by (job) (modmirror_problems{kind="bucket-behind"}) > 0
         for: 10m
         labels: {severity: warning}
@@ -565,16 +574,17 @@ groups:
         annotations:
           summary: The bucket belongs to another cluster or has newer commits, so this cluster has no backup
           runbook_url: docs/storage.md#faults-of-the-bucket
-      # A restore, a recovery or a clone has made a copy of the cluster. Both may be serving the same clients.
       - alert: ModmirrorSecondHistory
+        # A restore, a recovery or a clone has made a copy of the cluster. Both may be serving the same clients.
         expr: max by (job) (modmirror_problems{kind="second-history"}) > 0
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: The mirror has two histories; modmirror cluster status names the command for each choice
           runbook_url: docs/backup-and-recovery.md#outdated-nodes
-      # It covers the kinds that have no alert of their own. The delay gives you time to change a setting on one node after another.
+      # It covers the kinds that have no alert of their own.
       - alert: ModmirrorProblem
+        # The delay gives you time to change a setting on one node after another.
         expr: max by (job, kind) (modmirror_problems{kind!~"outdated|second-history|link|bucket|bucket-behind|bucket-expiry|bucket-owner|malware|malware-fetched|malware-suspects|shadowed|moved-tag|own-sumdb|own-sumdb-fork|advisories|follow|upstream|private-source|ledger|disk|damage|scrub|behind|sumdb|room"}) > 0
         for: 30m
         labels: {severity: warning}
@@ -589,16 +599,16 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} does not enforce the newest policy"
           runbook_url: docs/troubleshooting.md#a-node-has-outdated-rules
-      # The feed is down, malformed, empty or much smaller than before. The node keeps using its last good copy.
       - alert: ModmirrorAdvisoryFeedFailing
+        # The feed is down, malformed, empty or much smaller than before. The node keeps using its last good copy.
         expr: modmirror_advisory_failing_feeds > 0
         for: 30m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} cannot refresh an advisory feed; new advisories are not in force"
           runbook_url: docs/policy.md#advisory-feeds
-      # The ledger is full or cannot be saved, or refusals do not reach --refusals-to.
       - alert: ModmirrorLedgerIncomplete
+        # The ledger is full or cannot be saved, or refusals do not reach --refusals-to.
         expr: >-
           modmirror_ledger_failing > 0
           or increase(modmirror_ledger_dropped_total[1h]) > 0
@@ -616,9 +626,10 @@ groups:
         annotations:
           summary: "The edge {{ $labels.edge }} has stopped polling, enforces outdated rules, or cannot send its ledger"
           runbook_url: docs/remote-sites.md#watch-an-edge
-      # Normally, 99% take under 10 ms. Zips and uploads do not count, because their duration depends on the client's bandwidth.
+      # Zips and uploads do not count, because their duration depends on the client's bandwidth.
       # Web pages and health checks do not count either.
       - alert: ModmirrorSlow
+        # Normally, 99% of these requests take under 10 ms.
         expr: histogram_quantile(0.99, sum by (job, le) (rate(modmirror_mirror_request_seconds_bucket{outcome="hit",class!~"zip|page|upload"}[5m]))) > 1
         for: 10m
         labels: {severity: warning}
