@@ -51,22 +51,21 @@ func endpointTables(t *testing.T, node *server.Node) string {
 				continue
 			}
 
-			row := tableRow("`"+e.Path+"`"+conditions[e.Spec], e.Method, permissionWords[e.Needs],
-				objects.request(e.Spec), objects.body(e.Response))
-			if e.Needs == api.ClusterToken {
-				internalRows = append(internalRows, row)
+			path, response := "`"+e.Path+"`"+conditions[e.Spec], objects.body(e.Response)
+			if e.Needs == api.ClusterToken { // only the CLI can send these requests
+				internalRows = append(internalRows, tableRow(path, e.Method, response))
 			} else {
-				clientRows = append(clientRows, row)
+				clientRows = append(clientRows, tableRow(path, e.Method, objects.request(e.Spec), response))
 			}
 		}
 	}
 
-	table := func(rows []string) string {
+	table := func(rows []string, titles ...string) string {
 		slices.Sort(rows)
-		return tableHead("Path", "Method", "Needs", "Request", "Response") + strings.Join(slices.Compact(rows), "")
+		return tableHead(titles...) + strings.Join(slices.Compact(rows), "")
 	}
-	text := "## Endpoints of the client port\n\n" + table(clientRows) +
-		"\n## Endpoints of the internal port\n\n" + table(internalRows) +
+	text := "## Endpoints of the client port\n\n" + table(clientRows, "Path", "Method", "Request", "Response") +
+		"\n## Endpoints of the internal port\n\n" + table(internalRows, "Path", "Method", "Response") +
 		"\n## Objects\n\n" + tableHead("Object", "Fields")
 	for _, name := range slices.Sorted(maps.Keys(objects)) {
 		text += tableRow(name, objects[name])
@@ -140,6 +139,9 @@ func (o jsonObjects) value(t reflect.Type) string {
 	return "number"
 }
 
+// sharedObjects are the embedded structs that occur in several objects. The page lists their fields once.
+var sharedObjects = []string{"api.Confirmation", "ledger.Answer", "upkeep.Garbage", "upkeep.ScrubReport"}
+
 func (o jsonObjects) fields(t reflect.Type) (all []string) {
 	if t.Kind() == reflect.Pointer {
 		t = t.Elem()
@@ -148,6 +150,8 @@ func (o jsonObjects) fields(t reflect.Type) (all []string) {
 	for field := range t.Fields() {
 		name, options, _ := strings.Cut(field.Tag.Get("json"), ",")
 		switch {
+		case field.Anonymous && name == "" && slices.Contains(sharedObjects, field.Type.String()):
+			all = append(all, "the fields of "+o.value(field.Type))
 		case field.Anonymous && name == "":
 			all = append(all, o.fields(field.Type)...)
 		case field.IsExported() && name != "-":
@@ -155,7 +159,10 @@ func (o jsonObjects) fields(t reflect.Type) (all []string) {
 			if strings.Contains(options, "omit") {
 				text += "?"
 			}
-			all = append(all, text+" "+o.value(field.Type))
+			if value := o.value(field.Type); value != "string" { // the page explains this default
+				text += " " + value
+			}
+			all = append(all, text)
 		}
 	}
 	return all
