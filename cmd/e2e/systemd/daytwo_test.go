@@ -199,8 +199,9 @@ func (c *company) restore() {
 	a.waitFor("modmirror status", "sum.example.com.*inherited")
 	a.run(`ID=$(modmirror status | awk '$1 == "cluster" {print $2}')
 		modmirror sumdb key sum2.example.com /backup/sum2.key --cluster $ID`)
-	c.onNodes(`install -m 600 -o modmirror /backup/sum2.key /etc/modmirror/sumdb/
-		sed -i s,/sumdb.key,/sum2.key, /etc/modmirror/modmirror.yaml; systemctl reload modmirror`)
+	c.onNodes(`install -m 600 /backup/sum2.key modmirror-setup/sumdb/
+		sed -i s,/sumdb.key,/sum2.key, modmirror-setup/modmirror.yaml
+		` + install + " --replace")
 	a.waitFor("modmirror status", "sum2.example.com: active")
 	a.run("echo retire | modmirror sumdb retire sum.example.com")
 	ci.run(a.run("modmirror status | grep -o 'go env -w GOSUMDB.*'"))
