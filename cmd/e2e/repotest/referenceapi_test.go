@@ -51,21 +51,24 @@ func endpointTables(t *testing.T, node *server.Node) string {
 				continue
 			}
 
-			path, response := "`"+e.Path+"`"+conditions[e.Spec], objects.body(e.Response)
-			if e.Needs == api.ClusterToken { // only the CLI can send these requests
-				internalRows = append(internalRows, tableRow(path, e.Method, response))
-			} else {
-				clientRows = append(clientRows, tableRow(path, e.Method, objects.request(e.Spec), response))
+			name, response := "`"+e.Method+" "+e.Path+"`"+conditions[e.Spec], objects.body(e.Response)
+			switch {
+			case e.Needs != api.ClusterToken:
+				clientRows = append(clientRows, tableRow(name, objects.request(e.Spec), response))
+			case response != "bytes": // only the CLI can send the request, and it prints the JSON
+				internalRows = append(internalRows, tableRow(name, response))
 			}
 		}
 	}
 
 	table := func(rows []string, titles ...string) string {
-		slices.Sort(rows)
+		slices.SortFunc(rows, func(a, b string) int { // by path, and then by method
+			return cmp.Or(cmp.Compare(strings.Fields(a)[2], strings.Fields(b)[2]), cmp.Compare(a, b))
+		})
 		return tableHead(titles...) + strings.Join(slices.Compact(rows), "")
 	}
-	text := "## Endpoints of the client port\n\n" + table(clientRows, "Path", "Method", "Request", "Response") +
-		"\n## Endpoints of the internal port\n\n" + table(internalRows, "Path", "Method", "Response") +
+	text := "## Endpoints of the client port\n\n" + table(clientRows, "Endpoint", "Request", "Response") +
+		"\n## Endpoints of the internal port\n\n" + table(internalRows, "Endpoint", "Response") +
 		"\n## Objects\n\n" + tableHead("Object", "Fields")
 	for _, name := range slices.Sorted(maps.Keys(objects)) {
 		text += tableRow(name, objects[name])

@@ -41,6 +41,15 @@ var sharedFlags = []string{"config", "json", "server", "peer-ca", "peer-cert", "
 
 // commandRows returns the rows of cmd and of the commands below it.
 func commandRows(cmd *cobra.Command) (rows string) {
+	if cmd.Name() == "completion" { // its commands differ only in the shell
+		var shells []string
+		for _, sub := range cmd.Commands() {
+			shells = append(shells, sub.Name())
+		}
+		return tableRow("`"+cmd.CommandPath()+" "+strings.Join(shells, "|")+"`", sentence(cmd.Short),
+			ownFlags(cmd.Commands()[0]))
+	}
+
 	if !cmd.HasSubCommands() || cmd.Runnable() && cmd.HasAvailableFlags() {
 		usage := cmd.Parent().CommandPath() + " " + strings.Replace(cmd.Use, " [flags]", "", 1)
 		rows = tableRow("`"+usage+"`", sentence(cmd.Short), ownFlags(cmd))

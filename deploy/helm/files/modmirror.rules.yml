@@ -13,9 +13,9 @@ groups:
         annotations:
           summary: A checksum database has forked; new versions are refused
           runbook_url: docs/troubleshooting.md#a-checksum-database-has-forked
-      # Your private checksum database cannot sign, for example because no running node has its key, or most witnesses are down.
-      # Clients that use it get 503 for new versions.
       - alert: ModmirrorOwnSumDBUnsigned
+        # Your private checksum database cannot sign, for example because no running node has its key, or most witnesses are down.
+        # Clients that use it get 503 for new versions.
         # A node that merely lags behind the others does not trigger the alert.
         expr: max by (job, name) (modmirror_own_sumdb_signed_records and modmirror_own_sumdb_stalled > 0) == max by (job, name) (modmirror_own_sumdb_signed_records)
         for: 5m
@@ -32,16 +32,16 @@ groups:
         annotations:
           summary: "A node cannot sign as {{ $labels.name }}"
           runbook_url: docs/checksum-database.md#faults
-      # The cause is that data directories were rolled back or copied. It fires until you retire the database name.
       - alert: ModmirrorOwnSumDBForked
+        # The cause is that data directories were rolled back or copied. It fires until you retire the database name.
         expr: max by (job) (modmirror_problems{kind="own-sumdb-fork"}) > 0
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: The private checksum database has lost a tree head that it signed; clients that have seen that head fail
           runbook_url: docs/checksum-database.md#faults
-      # Clients may have run the code. Fires for a day after the block.
       - alert: ModmirrorMalware
+        # Clients may have run the code. Fires for a day after the block.
         expr: max by (job) (modmirror_malware_new_blocks) > 0
         labels: {severity: critical}
         annotations:
@@ -94,8 +94,8 @@ groups:
         annotations:
           summary: The catalog of {{ $labels.instance }} is damaged
           runbook_url: docs/troubleshooting.md#the-catalog-or-the-log-is-damaged
-      # The data was refused. Even a single case indicates a bad disk or a compromised node.
       - alert: ModmirrorPeerSendsWrong
+        # The data was refused. Even a single case indicates a bad disk or a compromised node.
         expr: >-
           sum by (job, instance) (increase(modmirror_mirror_verification_failures_total{reason="peer"}[1h])) > 0
           or sum by (job, instance) (increase(modmirror_cluster_bad_answers_total[1h])) > 0
@@ -114,8 +114,8 @@ groups:
         annotations:
           summary: Data from an upstream or a checksum database failed verification
           runbook_url: docs/troubleshooting.md#verification-failed
-      # New versions of these modules are unavailable until an operator renews the credentials.
       - alert: ModmirrorPrivateSourceRefuses
+        # New versions of these modules are unavailable until an operator renews the credentials.
         expr: >-
           max by (job, match) (
             modmirror_source_state{state="rejecting", match!=""}
@@ -136,8 +136,8 @@ groups:
         annotations:
           summary: No source has confirmed the tree head of {{ $labels.database }} for two hours
           runbook_url: docs/troubleshooting.md#the-tree-head-is-old
-      # The node needs them to serve lookups offline.
       - alert: ModmirrorTilesBehind
+        # The node needs them to serve lookups offline.
         # Tiles normally arrive within seconds.
         expr: modmirror_sumdb_tiles_behind > 0
         for: 30m
@@ -179,8 +179,8 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is partitioned from the leader"
           runbook_url: docs/troubleshooting.md#no-leader
-      # Only the link between these two nodes is broken, so both look healthy to the others.
       - alert: ModmirrorLinkBroken
+        # Only the link between these two nodes is broken, so both look healthy to the others.
         expr: modmirror_problems{kind="link"} > 0
         for: 5m
         labels: {severity: warning}
@@ -221,9 +221,9 @@ groups:
         annotations:
           summary: The catalog of {{ $labels.instance }} is {{ $value }} changes behind
           runbook_url: docs/troubleshooting.md#a-node-does-not-catch-up
-      # They are verified, but stored on one node only.
-      # It fires when one has waited two minutes for its commit.
       - alert: ModmirrorUncommitted
+        # They are verified, but stored on one node only.
+        # It fires when one has waited two minutes for its commit.
         # The responses have Modmirror-Committed: false.
         expr: >-
           sum by (job) (increase(modmirror_mirror_uncommitted_answers_total[10m])
@@ -232,16 +232,16 @@ groups:
         annotations:
           summary: New versions are served uncommitted because there is no quorum
           runbook_url: docs/troubleshooting.md#no-leader
-      # The other nodes reject its connections, for example because it was removed or its release is too old.
       - alert: ModmirrorRefused
+        # The other nodes reject its connections, for example because it was removed or its release is too old.
         expr: modmirror_replicate_refused == 1 and modmirror_replicate_diverged == 0
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: The cluster refuses {{ $labels.instance }}
           runbook_url: docs/reference-monitoring.md#reasons-for-a-refused-connection-between-nodes
-      # The class is the reason for the refusal.
       - alert: ModmirrorPeersRefused
+        # The class is the reason for the refusal.
         # Refusals for a few seconds are normal while nodes start.
         expr: sum by (job, class) (increase(modmirror_peer_refusals_total[10m])) > 0
         for: 15m
@@ -249,8 +249,9 @@ groups:
         annotations:
           summary: "Connections to the internal port are refused: {{ $labels.class }}"
           runbook_url: docs/reference-monitoring.md#reasons-for-a-refused-connection-between-nodes
-      # It concerns --peer-cert. Certificates derived from the cluster token are renewed automatically.
+      # It concerns --peer-cert.
       - alert: ModmirrorCertificateExpires
+        # Certificates derived from the cluster token are renewed automatically.
         expr: >-
           modmirror_peer_certificate_expires_timestamp_seconds{credentials="files"} - time()
           < (modmirror_peer_certificate_notice_seconds or 0 * modmirror_peer_certificate_expires_timestamp_seconds + 7 * 86400)
@@ -266,8 +267,8 @@ groups:
         annotations:
           summary: The certificate of {{ $labels.instance }} for the internal port has expired or expires within a day
           runbook_url: docs/troubleshooting.md#a-certificate-expires
-      # If you use certbot or another ACME client, its renewal has probably failed.
       - alert: ModmirrorListenCertificateExpires
+        # If you use certbot or another ACME client, its renewal has probably failed.
         expr: >-
           modmirror_listen_certificate_expires_timestamp_seconds - time()
           < (modmirror_listen_certificate_notice_seconds or 0 * modmirror_listen_certificate_expires_timestamp_seconds + 7 * 86400)
@@ -294,8 +295,9 @@ groups:
 
   - name: modmirror-zones
     rules:
-      # It fires if the zone is over 15 minutes behind while the cluster has a leader. If a new zone is still copying, keep the other zones.
+      # If a new zone is still copying, keep the other zones.
       - alert: ModmirrorZoneBehind
+        # It fires if the zone is over 15 minutes behind while the cluster has a leader.
         expr: >-
           time() - max by (job, zone) (modmirror_cluster_zone_complete_timestamp_seconds) > 900
           and on (job) max by (job) (modmirror_replicate_has_leader) == 1
@@ -312,8 +314,8 @@ groups:
         annotations:
           summary: Zone {{ $labels.zone }} is unreachable from at least one node
           runbook_url: docs/cluster.md#a-zone-is-lost
-      # The number is an upper estimate.
       - alert: ModmirrorUnderReplicated
+        # The number is an upper estimate.
         # An unreachable zone is assumed to lack all blobs committed since the last contact.
         expr: min by (job) (modmirror_cluster_under_replicated_blobs{missing_in="zone",bound="most"}) > 0
         for: 1h
@@ -343,8 +345,8 @@ groups:
   # Only a mirror that follows another one has these metrics.
   - name: modmirror-feed
     rules:
-      # The node keeps retrying, at least once a minute.
       - alert: ModmirrorFeedFailing
+        # The node keeps retrying, at least once a minute.
         # The delay allows for a restart of the followed mirror.
         expr: max by (job) (modmirror_feed_failing) == 1
         for: 15m
@@ -362,24 +364,25 @@ groups:
         annotations:
           summary: No node follows the other mirror
           runbook_url: docs/remote-sites.md#a-follower-stops-or-falls-behind
-      # It fires if versions are waiting to be copied, and the copy is over an hour behind. Until a first copy is complete, keep the source running.
+      # Until a first copy is complete, keep the source running.
       - alert: ModmirrorFeedBehind
+        # It fires if versions are waiting to be copied, and the copy is over an hour behind.
         expr: time() - modmirror_feed_through_timestamp_seconds > 3600 and modmirror_feed_behind > 0 and modmirror_feed_leading == 1
         for: 30m
         labels: {severity: warning}
         annotations:
           summary: This mirror is {{ $value | humanizeDuration }} behind the followed mirror
           runbook_url: docs/remote-sites.md#a-follower-stops-or-falls-behind
-      # The followed mirror has a bad disk, or one of the two mirrors was given false checksums.
       - alert: ModmirrorFeedRefused
+        # The followed mirror has a bad disk, or one of the two mirrors was given false checksums.
         expr: max by (job) (modmirror_feed_refused) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} versions from the followed mirror failed verification"
           runbook_url: docs/remote-sites.md#a-follower-stops-or-falls-behind
-      # Each version is retried at least every ten minutes.
       - alert: ModmirrorFeedOwed
+        # Each version is retried at least every ten minutes.
         expr: max by (job) (modmirror_feed_failed) > 0
         for: 6h
         labels: {severity: warning}
@@ -403,8 +406,8 @@ groups:
         annotations:
           summary: The disk of {{ $labels.instance }} is full; writes resume when space is available
           runbook_url: docs/troubleshooting.md#the-disk-is-full
-      # The threshold is --low-disk.
       - alert: ModmirrorDiskLow
+        # The threshold is --low-disk.
         expr: modmirror_disk_low == 1
         for: 5m
         labels: {severity: warning}
@@ -490,8 +493,9 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} started {{ $value }} times in an hour"
           runbook_url: docs/troubleshooting.md#a-node-restarts-again-and-again
-      # It fires above 5%, if the mirror gets over 12 requests a minute. Web pages and health checks do not count.
+      # It fires above 5%, if the mirror gets over 12 requests a minute.
       - alert: ModmirrorErrors
+        # Web pages and health checks do not count.
         # An upstream outage alone usually stays below 5%, because it affects only new versions.
         expr: >-
           sum by (job) (rate(modmirror_mirror_requests_total{class!="page",code=~"5.."}[5m]))
@@ -502,8 +506,9 @@ groups:
         annotations:
           summary: "{{ $value | humanizePercentage }} of client requests fail with 5xx"
           runbook_url: docs/troubleshooting.md#many-responses-are-5xx
-      # It fires above 50%. A 404 from the upstream does not count as a failure.
+      # It fires above 50%.
       - alert: ModmirrorUpstreamFailing
+        # A 404 from the upstream does not count as a failure.
         expr: >-
           sum by (job) (rate(modmirror_upstream_requests_total{outcome=~"unavailable|timeout|malformed|error"}[10m]))
           / sum by (job) (rate(modmirror_upstream_requests_total[10m])) > 0.5
@@ -565,9 +570,9 @@ groups:
         annotations:
           summary: The bucket lacks commits or blobs; modmirror cluster status describes them
           runbook_url: docs/storage.md#faults-of-the-bucket
-      # The backup does not resume until an operator decides which cluster writes to the bucket.
-      # Two clusters may be serving the same clients.
       - alert: ModmirrorBucketForeign
+        # The backup does not resume until an operator decides which cluster writes to the bucket.
+        # Two clusters may be serving the same clients.
         expr: max by (job) (modmirror_problems{kind="bucket-owner"}) > 0
         for: 1m
         labels: {severity: critical}
@@ -591,8 +596,8 @@ groups:
         annotations:
           summary: "A node reports a problem of the kind {{ $labels.kind }}; modmirror cluster status describes it"
           runbook_url: docs/reference-monitoring.md#problems
-      # The node is partitioned from the leader, or cannot parse the newest policy.
       - alert: ModmirrorPolicyOutdated
+        # The node is partitioned from the leader, or cannot parse the newest policy.
         expr: modmirror_policy_version < on (job) group_left max by (job) (modmirror_policy_version)
         for: 5m
         labels: {severity: warning}
@@ -618,17 +623,17 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot keep or send all rows of its ledger"
           runbook_url: docs/policy.md#the-ledger
-      # It fires if all nodes of the primary mirror see the edge lag by over a minute.
       - alert: ModmirrorEdgeBehind
+        # It fires if all nodes of the primary mirror see the edge lag by over a minute.
         expr: min by (job, edge) (modmirror_edges_lag_seconds) > 60
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: "The edge {{ $labels.edge }} has stopped polling, enforces outdated rules, or cannot send its ledger"
           runbook_url: docs/remote-sites.md#watch-an-edge
-      # Zips and uploads do not count, because their duration depends on the client's bandwidth.
-      # Web pages and health checks do not count either.
       - alert: ModmirrorSlow
+        # Zips and uploads do not count, because their duration depends on the client's bandwidth.
+        # Web pages and health checks do not count either.
         # Normally, 99% of these requests take under 10 ms.
         expr: histogram_quantile(0.99, sum by (job, le) (rate(modmirror_mirror_request_seconds_bucket{outcome="hit",class!~"zip|page|upload"}[5m]))) > 1
         for: 10m

@@ -96,9 +96,7 @@ settings:
     after this wait. To fail over sooner, lower it.
   fetch-timeout: If the checksum database does not know the version yet, the node waits for up to 80% of this time. It starts anew while a git clone is arriving.
   audit-keep: >-
-    The newest 1,000 entries since the last restore or recovery never expire. In an export without filters, a gap in the numbers means
-    a restore or a recovery, or that entries have expired or exceeded a
-    [size limit](#fixed-limits).
+    The newest 1,000 entries since the last restore or recovery never expire.
   async-commit: >-
     Verification, permissions, the policy and removals apply as always. Requests still wait for a commit if they are for a private version,
     a lookup in the private checksum database, or a version whose age the node needs for a cooldown. So do those of `modmirror warm`,
