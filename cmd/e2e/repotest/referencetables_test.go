@@ -46,7 +46,7 @@ func commandRows(cmd *cobra.Command) (rows string) {
 		for _, sub := range cmd.Commands() {
 			shells = append(shells, sub.Name())
 		}
-		return tableRow("`"+cmd.CommandPath()+" "+strings.Join(shells, "|")+"`", sentence(cmd.Short),
+		return tableRow("`"+cmd.CommandPath()+"`", "Generate the autocompletion script for a shell: "+codeList(shells)+".",
 			ownFlags(cmd.Commands()[0]))
 	}
 
