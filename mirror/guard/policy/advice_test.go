@@ -38,7 +38,7 @@ func TestFollowedAdviceOpensOnlyWhatWasMeant(t *testing.T) {
 		{versions, "['>=v1.0.0', '<v1.2.0']", `">=v1.0.0 <v1.2.0"`, "a.io@v1.1.0", "a.io@v1.2.0"},
 		{versions, "v1.0.0-v1.2.0", `">=v1.0.0 <=v1.2.0"`, "a.io@v1.2.0", "a.io@v1.2.1"},
 		{versions, "'!=v1.0.0 || !=v1.0.1'", `"!=v1.0.0 !=v1.0.1"`, "a.io@v1.0.2", "a.io@v1.0.1"},
-		{versions, "v0.0.1-go1.26.3.linux-amd64", "v1.26.3", goAt + "1.26.3.linux-amd64", goAt + "1.26.2.linux-amd64"},
+		{versions, "v0.0.1-go1.27.5.linux-amd64", "v1.27.5", goAt + "1.27.5.linux-amd64", goAt + "1.27.4.linux-amd64"},
 	} {
 		t.Run(tt.typed, func(t *testing.T) {
 			if got := remarksOn(fmt.Sprintf(tt.file, tt.typed)); !strings.Contains(got, " "+tt.advised) {
