@@ -23,7 +23,7 @@ import (
 // Both go through runFetch, which allows one fetch per clone at a time. The fetch runs in the
 // background, so that a large one can finish even if the request that started it times out.
 
-// errMoved means that a branch or tag has moved since the refs were listed.
+// errMoved means that a branch, a tag or the repository has moved since the refs were listed.
 var errMoved = fmt.Errorf("a branch or tag was moved meanwhile: %w", artifact.ErrUnavailable)
 
 // ensureCommit fetches the commit that ref points to, unless it is already in the clone. If ref has
@@ -144,14 +144,27 @@ func (r *repo) hasHistory(refs *refs) bool {
 	return r.historyOf == refs
 }
 
-// ensureHistory fetches the full history of refs, unless it is already in the clone.
+// ensureHistory fetches the full history of refs, unless it is already in the clone. If the
+// repository has moved, it refreshes the refs and returns errMoved.
 func (r *repo) ensureHistory(ctx context.Context, refs *refs) error {
 	if r.hasHistory(refs) {
 		return nil
 	}
 	fetch := func(ctx context.Context) error { return r.ensureHistoryLocked(ctx, refs, historyLane) }
-	return r.runFetch(ctx, refs, fetch)
+	err := r.runFetch(ctx, refs, fetch)
+	if !isRedirected(err) {
+		return err
+	}
+
+	current, _, listErr := r.refs.since(ctx, time.Now())
+	if listErr == nil && current.movedTo != refs.movedTo {
+		return fmt.Errorf("%s: %w", r.name, errMoved)
+	}
+	return cmp.Or(listErr, err)
 }
+
+// isRedirected reports whether git failed because it follows no redirect.
+func isRedirected(err error) bool { return gitSays(err, "returned error: 30") }
 
 // ensureHistoryLocked is like ensureHistory, but the caller must hold r.fetching.
 func (r *repo) ensureHistoryLocked(ctx context.Context, refs *refs, l lane) error {

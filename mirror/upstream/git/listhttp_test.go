@@ -29,6 +29,7 @@ import (
 
 const (
 	listedRepo   = "team/lib"
+	movedRepo    = "team/new"
 	listedModule = "git.example.test/" + listedRepo
 )
 
@@ -439,6 +440,18 @@ func TestOneUnusualRepositoryLeavesOthersOnTheKeptConnection(t *testing.T) {
 	r.wantListing(r.remote("team/other"), "GET POST")
 }
 
+// move copies the repository to movedRepo, and redirects the requests whose path begins with prefix.
+func (r *listingRig) move(prefix string) {
+	r.host.Git("", nil, "clone", "--quiet", "--bare", "--template=", listedRepo, movedRepo)
+	r.respondWith(func(w http.ResponseWriter, q *http.Request) {
+		if strings.HasPrefix(q.URL.Path, "/"+listedRepo+"/"+prefix) {
+			http.Redirect(w, q, strings.Replace(q.URL.String(), listedRepo, movedRepo, 1), http.StatusMovedPermanently)
+			return
+		}
+		r.backend.ServeHTTP(w, q)
+	})
+}
+
 func TestMovedRepositoryIsFollowed(t *testing.T) {
 	t.Parallel()
 	for name, redirected := range map[string]string{"all requests": "", "only git's first request": "info/refs"} {
@@ -449,23 +462,16 @@ func TestMovedRepositoryIsFollowed(t *testing.T) {
 				t.Fatal(err)
 			}
 
-			r.host.Git("", nil, "clone", "--quiet", "--bare", "--template=", listedRepo, "team/new")
-			for _, repo := range []string{listedRepo, "team/new"} {
+			r.move(redirected)
+			for _, repo := range []string{listedRepo, movedRepo} {
 				commit := "commit refs/heads/main\ncommitter a <a@example.com> 1800000000 +0000\ndata 0\nfrom main^0\n"
 				r.host.Git(repo, strings.NewReader(commit), "fast-import", "--quiet")
 				r.host.Git(repo, nil, "tag", "v1.2.0", "main")
 			}
-			r.respondWith(func(w http.ResponseWriter, q *http.Request) {
-				if strings.HasPrefix(q.URL.Path, "/"+listedRepo+"/"+redirected) {
-					http.Redirect(w, q, strings.Replace(q.URL.String(), listedRepo, "team/new", 1), http.StatusMovedPermanently)
-					return
-				}
-				r.backend.ServeHTTP(w, q)
-			})
 
 			// The guard needs the new name, because a client must have the permission for it too.
 			b, err := r.Info(t.Context(), module.Version{Path: listedModule, Version: "v1.2.0"})
-			if !strings.Contains(string(b), "team/new") {
+			if !strings.Contains(string(b), movedRepo) {
 				t.Errorf("got %s, %v, want the repository's new name", b, err)
 			}
 
@@ -473,6 +479,22 @@ func TestMovedRepositoryIsFollowed(t *testing.T) {
 			remote.useGitUntil = remote.useGitUntil.Add(-leaveRepositoryFor)
 			r.wantListing(remote, "GET POST")
 		})
+	}
+}
+
+func TestFetchOfAHistoryFollowsAMovedRepository(t *testing.T) {
+	t.Parallel()
+	r := newListingRig(t)
+	r.git("tag", "--delete", "v1.0.0") // only the history has its commit now
+	if _, err := r.list(listedModule); err != nil {
+		t.Fatal(err)
+	}
+
+	r.move("info/refs")
+	r.Pushed(listedModule)
+	b, err := r.Query(t.Context(), listedModule, r.git("rev-parse", "main~1"))
+	if !strings.Contains(string(b), movedRepo) {
+		t.Errorf("got %s, %v, want the repository's new name", b, err)
 	}
 }
 
