@@ -30,6 +30,9 @@ const (
 	// reconnectEvery lets a busy node follow a host's name to a new address. The old server may still
 	// be running, with old refs.
 	reconnectEvery = time.Minute
+	// restartEvery is how often a listing begins with git's first request. A host may redirect only
+	// that one, and keep answering ls-refs under a repository's old name.
+	restartEvery = 10 * time.Minute
 	// minListingSpeed, in bytes a second, equals http.lowSpeedLimit in [settings].
 	minListingSpeed = 1000
 
@@ -50,7 +53,7 @@ type unusualError struct {
 func (unusualError) Error() string { return "the host's response is unusual" }
 
 // beginHTTPListing reports whether the mirror may list the refs itself, and returns the ls-refs
-// request that has worked last, if any. Until this listing succeeds, all others use git. So the
+// request that it may repeat, if any. Until this listing succeeds, all others use git. So the
 // duplicate of a slow attempt gets a connection of its own.
 func (r *remote) beginHTTPListing() (lsRefs []byte, ok bool) {
 	if r.scheme != "https" || r.source.Transport == nil || r.source.service(r.origin).isLeftToGit() {
@@ -61,6 +64,9 @@ func (r *remote) beginHTTPListing() (lsRefs []byte, ok bool) {
 	defer r.mu.Unlock()
 	if time.Now().Before(r.useGitUntil) {
 		return nil, false
+	}
+	if r.lsRefs == nil || time.Now().After(r.restartAt) {
+		r.lsRefs, r.restartAt = nil, time.Now().Add(restartEvery)
 	}
 	lsRefs, r.lsRefs, r.useGitUntil = r.lsRefs, nil, time.Now().Add(leaveRepositoryFor)
 	return lsRefs, true

@@ -498,6 +498,23 @@ func TestFetchOfAHistoryFollowsAMovedRepository(t *testing.T) {
 	}
 }
 
+// The refs under the old name never change here, so no fetch meets the redirect.
+func TestListingAloneFindsAMovedRepository(t *testing.T) {
+	t.Parallel()
+	r := newListingRig(t)
+	if _, err := r.list(listedModule); err != nil {
+		t.Fatal(err)
+	}
+
+	r.move("info/refs")
+	r.host.Git(movedRepo, nil, "tag", "v1.2.0", "main")
+	remote := r.only().remote
+	remote.restartAt = remote.restartAt.Add(-restartEvery)
+	if got, err := r.list(listedModule); got != "v1.0.0 v1.1.0 v1.2.0" {
+		t.Errorf("got %q, %v, want the versions up to v1.2.0", got, err)
+	}
+}
+
 func TestCredentialFollowsNoRedirectToAnotherHost(t *testing.T) {
 	t.Parallel()
 	r := newListingRig(t)
