@@ -42,6 +42,10 @@ func (r *repo) ensureCommit(ctx context.Context, refs *refs, ref, commit string)
 		if want.arrived {
 			return nil
 		}
+		// The commit's time is needed next, so reading it here saves a process.
+		if _, err := r.timeOf(ctx, commit); err == nil {
+			return nil
+		}
 		if ok, err := r.hasCommit(ctx, commit); ok || err != nil {
 			return err
 		}

@@ -634,3 +634,27 @@ func TestBusyNodeFollowsAHostToItsNewAddress(t *testing.T) {
 		t.Errorf("%d connections, want a second one, which resolves the name again", got)
 	}
 }
+
+func TestFirstVersionStartsFewProcesses(t *testing.T) {
+	t.Parallel()
+	r := newListingRig(t)
+	program, log := filepath.Join(t.TempDir(), "git"), filepath.Join(t.TempDir(), "log")
+	writeProgram(t, program, fmt.Sprintf("#!/bin/sh\necho \"$*\" >>%s\nexec %s \"$@\"\n", log, r.clones.program))
+	r.clones.program = program
+
+	if _, err := r.Info(t.Context(), module.Version{Path: listedModule, Version: "v1.0.0"}); err != nil {
+		t.Fatal(err)
+	}
+	b, err := os.ReadFile(log)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	var got []string
+	for line := range strings.Lines(string(b)) {
+		got = append(got, subcommand(strings.Fields(line)))
+	}
+	if want := []string{"init", "fetch", "log", "ls-tree"}; !slices.Equal(got, want) {
+		t.Errorf("git ran %q, want %q", got, want)
+	}
+}
