@@ -62,7 +62,7 @@ func (f Facts) remedy(s Sighting, r Rival) string {
 
 	keepOurs, keepTheirs := f.keepOurs(s, r), f.keepTheirs(s)
 	if lost := r.Ours.Summary(0); lost != "" {
-		keepTheirs += ", which undoes changes of this cluster (" + lost + ")"
+		keepTheirs += ", which can undo changes of this cluster (" + lost + ")"
 	}
 
 	choices := []string{"to keep this cluster, " + keepOurs, "to keep the other, " + keepTheirs}
@@ -108,7 +108,7 @@ func (f Facts) keepTheirs(s Sighting) string {
 		return reset
 	}
 
-	restore := fmt.Sprintf("run modmirror restore %s into an empty directory", cmp.Or(s.Prefix.Newest, s.Prefix.Address))
+	restore := fmt.Sprintf("run modmirror restore %s --replace", cmp.Or(s.Prefix.Newest, s.Prefix.Address))
 	if s.Prefix.Newest != "" {
 		restore += ", and use that address as --bucket"
 	}

@@ -44,7 +44,7 @@ func (s *signer) takeOver(ctx context.Context, row *artifact.OwnName, st artifac
 			"put the objects of own/ back, or %s", adviceRetire)
 	case row == nil && newest.state == chainOpen && st.Refounded.IsZero():
 		return segment{}, refuse("the bucket shows that cluster %s has used this key. If this mirror has lost its data, "+
-			"stop all nodes and run modmirror restore %s into an empty directory, which keeps GOSUMDB. Otherwise, %s",
+			"stop all nodes and run modmirror restore %s --replace, which keeps GOSUMDB. Otherwise, %s",
 			newest.cluster, s.Bucket, adviceNewName)
 	case row == nil && newest.number > 0 && newest.state != chainOpen:
 		return segment{}, refuse("the bucket shows that cluster %s has used this key, "+

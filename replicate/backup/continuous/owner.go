@@ -117,7 +117,7 @@ func findTip(ctx context.Context, store bucket.Store, c Cluster) (t tip, err err
 		return t, err
 	}
 	return t, fmt.Errorf("%s belongs to cluster %.64q, so %w; if this mirror has lost its data, stop all nodes and run "+
-		"modmirror restore %[1]s into an empty directory; if it is another mirror, give --bucket another prefix",
+		"modmirror restore %[1]s --replace; if it is another mirror, give --bucket another prefix",
 		store, t.owner, ErrForeign)
 }
 
