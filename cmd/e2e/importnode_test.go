@@ -123,6 +123,29 @@ func TestImportRescuesAnUploadThatTheBucketHasToo(t *testing.T) {
 	r.WantResponse(reader, zipAt(lost.Version), http.StatusOK, string(lost.zip))
 }
 
+// Once the restored cluster writes to the bucket, the latest state there lacks the upload too.
+func TestStepsRescueAnUploadThatOnlyTheBucketHas(t *testing.T) {
+	t.Parallel()
+	r := newRestoreRun(t, firstSeedWithBucket)
+	form := restoreForm{goesBack: true}
+	r.backUp(form, restoreBucket)
+	r.upload()
+	r.waitBucket()
+	r.MustStop(r.node)
+	if err := os.RemoveAll(r.Data); err != nil {
+		t.Fatal(err)
+	}
+
+	out := r.restore(form, restoreBucket)
+	r.start()
+	r.addToken()
+	r.waitBucket()
+	r.followSteps(out, accident{knownUntil: r.step})
+
+	lost := r.uploads[0]
+	r.WantResponse(harness.CompanyLogin(r.node, r.publisher), zipAt(lost.Version), http.StatusOK, string(lost.zip))
+}
+
 func TestImportRescuesTheIntactVersionsOfAStoppedNode(t *testing.T) {
 	t.Parallel()
 	o := newOldNode(t)

@@ -379,6 +379,8 @@ func (r *restoreRun) followSteps(out string, a accident) (imported string) {
 			r.repeatRevocations(a.knownUntil)
 		case strings.HasPrefix(step, "Repeat the removals"):
 			r.repeatRemovals(out, r.step)
+		case strings.Contains(step, "start a test node on DIR"):
+			imported += r.importThroughTestNode(typed.Replace(step))
 		default:
 			for _, line := range printedLine.FindAllStringSubmatch(step, -1) {
 				imported += r.runPrinted(strings.Fields(typed.Replace(line[1])))
@@ -386,6 +388,23 @@ func (r *restoreRun) followSteps(out string, a accident) (imported string) {
 		}
 	}
 	return imported
+}
+
+// importThroughTestNode follows a step that has a restore, a backup and an import.
+func (r *restoreRun) importThroughTestNode(step string) (imported string) {
+	dir := filepath.Join(r.T.TempDir(), "test")
+	lines := printedLine.FindAllStringSubmatch(strings.NewReplacer("DIR", dir, "BACKUP", dir+".backup").Replace(step), -1)
+	restore, backup := strings.Fields(lines[0][1]), strings.Fields(lines[1][1])
+
+	// It exits with 1 if the test node lacks an upload, which the import then shows.
+	out, _ := r.RunWithExitCode(slices.Concat(restore[1:], []string{"--sumdb", r.DB.Key()}, r.bucketFlags)...)
+	r.note("%s\n%s", lines[0][1], out)
+
+	node := r.Start(slices.Concat(r.serveFlags, []string{"--data-dir", dir, "--bucket-read-only"})...)
+	r.WaitStatus(node, "/readyz?writes", http.StatusOK)
+	r.MustRun(backup[1:]...)
+	r.MustStop(node)
+	return r.runPrinted(strings.Fields(lines[2][1]))
 }
 
 func (r *restoreRun) runPrinted(words []string) (imported string) {

@@ -40,11 +40,20 @@ const (
 type laterData struct {
 	*replicate.Catalog
 	origin    origin
-	name      string // for messages; the path of a data directory
-	isDamaged bool   // it may lack rows
-	// importFrom is the argument with which modmirror import reads its versions, or "" if none does.
-	importFrom string
+	name      string     // for messages; the path of a data directory
+	isDamaged bool       // it may lack rows
+	route     *copyRoute // never nil, except for [otherNode]
 }
+
+// A copyRoute says how an operator gets at the versions of later data.
+type copyRoute struct {
+	source     string    // a data directory or a backup
+	isDirect   bool      // modmirror import reads them from source, without a restore
+	generation string    // in a backup with generations
+	at         time.Time // in a continuous backup, whose latest state will be that of the restored cluster
+}
+
+func directRoute(source string) *copyRoute { return &copyRoute{source: source, isDirect: true} }
 
 func (d laterData) isDataDir() bool { return d.origin == replacedData || d.origin == earlierData }
 
@@ -54,7 +63,7 @@ func (k *comparison) compareAll(ctx context.Context, src restoreSource) {
 	if r.old != nil {
 		dir := r.report.Replaced
 		isDamaged := len(r.report.OldUnread) > 0
-		k.note(dir, k.compare(ctx, laterData{r.old, replacedData, dir, isDamaged, dir}))
+		k.note(dir, k.compare(ctx, laterData{r.old, replacedData, dir, isDamaged, directRoute(dir)}))
 	} else if r.report.Replaced != "" {
 		k.unread = append(k.unread, printable.Text(r.report.Replaced)+", which cannot be read")
 	}
@@ -111,7 +120,7 @@ func (k *comparison) compareDataDir(ctx context.Context, from origin, dir string
 	if last != applied {
 		defer last.Close()
 	}
-	return errors.Join(logErr, k.compare(ctx, laterData{last, from, dir, logErr != nil, dir}))
+	return errors.Join(logErr, k.compare(ctx, laterData{last, from, dir, logErr != nil, directRoute(dir)}))
 }
 
 func (k *comparison) scratchFile() string { return filepath.Join(k.work, "later-"+catalog.Name) }
@@ -142,6 +151,7 @@ func (k *comparison) compareDownload(ctx context.Context, d laterData, download 
 // it at another address.
 func (k *comparison) compareContinuous(ctx context.Context, s *continuousSource) {
 	end := laterData{Catalog: s.latestCatalog, origin: laterBackup, name: s.String()}
+	end.route = &copyRoute{source: s.String(), at: s.span.Last}
 	switch {
 	case s.latestErr != nil:
 		k.note(end.name, s.latestErr)
@@ -190,9 +200,10 @@ func (k *comparison) compareLiveBucket(ctx context.Context) {
 }
 
 func (k *comparison) compareBucket(ctx context.Context, from origin, store bucket.Store) error {
-	d := laterData{origin: from, name: store.String()}
+	d := laterData{origin: from, name: store.String(), route: &copyRoute{source: store.String()}}
 	err := k.compareDownload(ctx, d, func(path string) error {
-		_, err := continuous.WriteCatalog(ctx, store, time.Time{}, path)
+		end, err := continuous.WriteCatalog(ctx, store, time.Time{}, path)
+		d.route.at = end.Time
 		return err
 	})
 	if errors.Is(err, artifact.ErrDamaged) {
@@ -215,9 +226,8 @@ func (k *comparison) compareLaterGenerations(ctx context.Context, src restoreSou
 
 	for i, g := range all {
 		d := laterData{origin: laterBackup, name: fmt.Sprintf("generation %s of %s", g.name, src)}
-		if isNewest := i == 0; isNewest && k.restore.Bucket == nil {
-			d.importFrom = k.restore.From
-		}
+		isNewest := i == 0
+		d.route = &copyRoute{source: k.restore.From, generation: g.name, isDirect: isNewest && k.restore.Bucket == nil}
 
 		err := k.compareDownload(ctx, d, func(path string) error { return g.download(ctx, path) })
 		if err == nil {

@@ -312,6 +312,22 @@ func TestStepsSaveLostUploads(t *testing.T) {
 	})
 }
 
+// An import reads neither a bucket nor an earlier generation.
+func TestStepsRestoreGenerationThatImportCannotRead(t *testing.T) {
+	bothKinds(t, func(t *testing.T, v vault) {
+		o := v.options()
+		o.Generation = v.backup(Options{}).Generation
+		_, err := v.s.publishPrivate("v1.1.0", firstText, &artifact.Provenance{By: "ci", Time: time.Now()})
+		must(t, err)
+
+		want := " --data-dir DIR --generation " + v.backup(Options{}).Generation
+		if v.to != nil {
+			want += " --identity FILE"
+		}
+		v.says(o, want+"\n", "modmirror import DIR\n", "-test node on")
+	})
+}
+
 // A restore from a bucket copies no zips, so only the data before the first restore has this one.
 func TestSecondRestoreRescuesZipFromBeforeTheFirst(t *testing.T) {
 	withContinuous(t, func(t *testing.T, v vault) {

@@ -44,8 +44,8 @@ type LostVersion struct {
 	// Copy names the data directory or the backup that has its files. It is empty if none is known.
 	Copy string `json:"copy,omitempty"`
 
-	importFrom string // the argument with which modmirror import reads Copy, or "" if none does
-	isOnlyPin  bool   // later data has only its hashes, from an earlier restore
+	route     *copyRoute // leads to Copy
+	isOnlyPin bool       // later data has only its hashes, from an earlier restore
 }
 
 func (v LostVersion) name() string { return v.Module + "@" + v.Version }
@@ -224,7 +224,7 @@ func (f *lossFinder) add(ctx context.Context, d laterData, p, have catalog.Pin, 
 		f.dataDir(d.name).private++
 	}
 	if m != nil && !v.Removed && d.hasFiles(ctx, *m) {
-		v.Copy, v.importFrom = d.name, d.importFrom
+		v.Copy, v.route = d.name, d.route
 	}
 
 	if known, ok := f.lost[p.Module]; ok {
@@ -247,7 +247,7 @@ func (v LostVersion) completedBy(other LostVersion) LostVersion {
 		return other
 	}
 	if v.Copy == "" {
-		v.Copy, v.importFrom = other.Copy, other.importFrom
+		v.Copy, v.route = other.Copy, other.route
 	}
 	return v
 }

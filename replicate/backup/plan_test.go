@@ -93,7 +93,7 @@ func TestRestoreRemembersLaterZipsInTheBucket(t *testing.T) {
 
 		o := v.options()
 		o.At = earlier
-		v.says(o, "Block clients", "-modmirror import")
+		v.says(o, "Block clients", "modmirror import BACKUP", "-modmirror import "+v.String())
 
 		withNode(t, o.Dir, func(n *replicate.Node) {
 			remove(n, module.Version{Path: "corp.example.com/P", Version: "v1.1.0"})
