@@ -1,6 +1,7 @@
 package chart
 
 import (
+	"fmt"
 	"reflect"
 	"slices"
 	"strings"
@@ -40,6 +41,19 @@ func TestDrillGetsAdditionalFlags(t *testing.T) {
 	args := cronPod(t, o, "drill").Spec.Containers[0].Args
 	if want := []string{"--force-older-head", "--reason=no-bucket"}; !slices.Equal(args[len(args)-2:], want) {
 		t.Errorf("the drill has the arguments %q, want them to end with %q", args, want)
+	}
+}
+
+func TestRestoreGetsKeyOnlyForTheClaim(t *testing.T) {
+	const values = "replicas: 1\nbackup: {claim: b, restoreArgs: [--identity=/secrets/key, --json], restore: %t}\n" +
+		"bucket: {url: 's3://acme/prod', restore: %t}"
+	for _, fromClaim := range []bool{true, false} {
+		o := render(t, fmt.Sprintf(values, fromClaim, !fromClaim), nil)
+
+		args := get[apps.StatefulSet](t, o, "modmirror").Spec.Template.Spec.InitContainers[1].Args
+		if slices.Contains(args, "--identity=/secrets/key") != fromClaim || !slices.Contains(args, "--json") {
+			t.Errorf("the restore has the arguments %q, want --json, and the key only for the claim", args)
+		}
 	}
 }
 

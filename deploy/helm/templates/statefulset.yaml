@@ -109,7 +109,10 @@ spec:
         - --config=/config/modmirror.yaml
         - --data-dir=/data
         {{- range .Values.backup.restoreArgs }}
+        {{- /* The key is for backup.claim. A restore from the bucket would refuse it. */}}
+        {{- if not (and $bucket.restore (hasPrefix "--identity=" (toString .))) }}
         - {{ quote . }}
+        {{- end }}
         {{- end }}
       env:
         # With the exit code 1, the node would never start, and a retry would replace the report in the log.
