@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"compress/gzip"
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
@@ -18,8 +19,9 @@ import (
 )
 
 // The mirror lists the refs of a private https repository itself, on a kept connection
-// (gitprotocol-http(5)). That takes one request, where git ls-remote takes three processes, a TLS
-// handshake and two requests. After any unusual response, git lists the repository for a while.
+// (gitprotocol-http(5)). If they are unchanged, that takes one request, where git ls-remote takes three
+// processes, a TLS handshake and two requests. After any unusual response, git lists the repository for
+// a while.
 
 const (
 	// leaveRepositoryFor is how long git lists a repository after an unusual response or a failed fetch.
@@ -93,7 +95,14 @@ func (v *service) noteOnlyGitWorks() {
 	v.useGitUntil = time.Now().Add(leaveHostFor)
 }
 
-func (r *remote) noteListedOverHTTP(lsRefs []byte) {
+// hasListed reports whether the mirror's last own listing had the given digest.
+func (r *remote) hasListed(digest [sha256.Size]byte) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return digest == r.lsRefsDigest
+}
+
+func (r *remote) noteListedOverHTTP(lsRefs []byte, digest [sha256.Size]byte) {
 	v := r.source.service(r.origin)
 	v.mu.Lock()
 	v.listsOverHTTP = true
@@ -101,7 +110,7 @@ func (r *remote) noteListedOverHTTP(lsRefs []byte) {
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.lsRefs, r.useGitUntil = lsRefs, time.Time{}
+	r.lsRefs, r.lsRefsDigest, r.useGitUntil = lsRefs, digest, time.Time{}
 }
 
 // listOverHTTP writes the refs to out, as git ls-remote would. If lsRefs is nil, it begins with git's
@@ -117,7 +126,8 @@ func (r *remote) listOverHTTP(ctx context.Context, out io.Writer, c call, lsRefs
 
 	// Large listings take turns at out, so a slow host must not write there.
 	var lines bytes.Buffer
-	if lsRefs == nil {
+	skipsFirstRequest := lsRefs != nil
+	if !skipsFirstRequest {
 		err = l.request(ctx, nil, func(p packetReader) (err error) {
 			lsRefs, err = p.readAdvertisement(&lines)
 			return err
@@ -130,10 +140,23 @@ func (r *remote) listOverHTTP(ctx context.Context, out io.Writer, c call, lsRefs
 		return err
 	}
 
+	// New refs may be from after a move, which only the first request shows. Readers of the old name
+	// must not get them.
+	digest := sha256.Sum256(lines.Bytes())
+	if skipsFirstRequest && !r.hasListed(digest) {
+		err := l.request(ctx, nil, func(p packetReader) error {
+			_, err := p.readAdvertisement(new(bytes.Buffer))
+			return err
+		})
+		if err != nil {
+			return err
+		}
+	}
+
 	if _, err := lines.WriteTo(out); err != nil {
 		return &runError{command: "ls-remote", err: err, writeErr: err}
 	}
-	r.noteListedOverHTTP(lsRefs)
+	r.noteListedOverHTTP(lsRefs, digest)
 	return nil
 }
 

@@ -515,6 +515,27 @@ func TestListingAloneFindsAMovedRepository(t *testing.T) {
 	}
 }
 
+// The host answers ls-refs under the old name too, so the new tag alone does not show the move.
+func TestNewRefsAreCheckedForAMove(t *testing.T) {
+	t.Parallel()
+	r := newListingRig(t)
+	if _, err := r.list(listedModule); err != nil {
+		t.Fatal(err)
+	}
+
+	r.move("info/refs")
+	for _, repo := range []string{listedRepo, movedRepo} {
+		r.host.Git(repo, nil, "tag", "v1.2.0", "main")
+	}
+	r.takeRequests()
+	if got, err := r.list(listedModule); got != "v1.0.0 v1.1.0 v1.2.0" {
+		t.Errorf("got %q, %v, want the versions up to v1.2.0", got, err)
+	}
+	if got := r.takeRequests(); len(got) < 3 || got[0] != "POST" || got[1] != "GET" {
+		t.Errorf("got the requests %q, want ls-refs, the redirected one, and those for the new name", got)
+	}
+}
+
 func TestCredentialFollowsNoRedirectToAnotherHost(t *testing.T) {
 	t.Parallel()
 	r := newListingRig(t)
