@@ -72,20 +72,22 @@ func (c *Reader) BeginsPublic(path string) (isPublic bool) {
 			return nil
 		}
 
-		// The name must be a trusted one, so that damage cannot make a private version public.
-		key := tx.bucket(bucketKeys).Get(databaseOfRow(v))
-		isPublic = key != nil && (c.accepted == nil || c.accepted[string(key)])
+		// The row must name this module and a trusted database, so that damage to its key or its value
+		// cannot make a private module public.
+		rowPath, database := startOfRow(v)
+		key := tx.bucket(bucketKeys).Get(database)
+		isPublic = string(rowPath) == path && key != nil && (c.accepted == nil || c.accepted[string(key)])
 		return nil
 	})
 	return isPublic && err == nil
 }
 
-// databaseOfRow returns the [artifact.Record.Database] in a row of bucketManifests.
-func databaseOfRow(v []byte) []byte {
+// startOfRow returns the module path and the [artifact.Record.Database] in a row of bucketManifests.
+func startOfRow(v []byte) (path, database []byte) {
 	d := codec.Decoder{Rest: v}
-	d.Int()   // seq
-	d.Byte()  // format
-	d.Bytes() // path
+	d.Int()  // seq
+	d.Byte() // format
+	path = d.Bytes()
 	d.Bytes() // version
-	return d.Bytes()
+	return path, d.Bytes()
 }

@@ -1,6 +1,7 @@
 package catalog
 
 import (
+	"bytes"
 	"maps"
 	"testing"
 	"time"
@@ -102,6 +103,36 @@ func TestOnlyAModuleOfATrustedDatabaseBeginsPublic(t *testing.T) {
 	for path, isPublic := range want {
 		if got := m.catalog.BeginsPublic(path); got != isPublic {
 			t.Errorf("BeginsPublic(%q) = %v, want %v", path, got, isPublic)
+		}
+	}
+}
+
+func TestDamageMakesNoPrivateModuleBeginPublic(t *testing.T) {
+	t.Parallel()
+	m := privateMachine(t)
+	first := module.Version{Path: "corp.example.com/p", Version: "v1.0.0"}
+
+	var damages [][]byte
+	m.mustUpdate(func(tx Tx) error {
+		row := tx.get(bucketManifests, moduleKey(first))
+		_, database := startOfRow(row)
+		for i := range bytes.Index(row, database) + len(database) {
+			flipped := bytes.Clone(row)
+			flipped[i] ^= 1
+			damages = append(damages, flipped, bytes.Clone(row[:i]))
+		}
+
+		// A damaged key or page can put the row of any other version in its place.
+		return tx.eachRow(bucketManifests, func(_, other []byte) error {
+			damages = append(damages, bytes.Clone(other))
+			return nil
+		})
+	})
+
+	for _, row := range damages {
+		m.mustUpdate(func(tx Tx) error { return tx.bucket(bucketManifests).Put(moduleKey(first), row) })
+		if m.catalog.BeginsPublic(first.Path) {
+			t.Errorf("the private module begins public with the row %.80q", row)
 		}
 	}
 }
