@@ -85,7 +85,8 @@ func (k *comparison) compare(ctx context.Context, d laterData) error {
 		k.hasEndOfMirror = rel.continues && err == nil
 	}
 	if d.isDataDir() && isRelated && err == nil && !d.isDamaged {
-		k.losses.dataDir(d.name).isChecked = true
+		dir := k.losses.dataDir(d.name)
+		dir.isChecked, dir.resetNodes = true, subdirsWith(d.name, resetPrefix)
 	}
 	return err
 }

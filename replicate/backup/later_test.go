@@ -310,6 +310,14 @@ func TestStepsSaveLostUploads(t *testing.T) {
 		o.Dir = same.dir
 		v.says(o, "Delete "+same.dir, "-modmirror import")
 	})
+
+	t.Run("old data with a reset node is kept", func(t *testing.T) {
+		v, o, _ := start(t)
+		o.Generation = ""
+		backUpAgain(v, o.From)
+		must(t, os.Rename(v.s.snapshot().dir, filepath.Join(o.Dir, resetPrefix+"1")))
+		v.says(o, "a node that was reset there", resetPrefix+"1", "-Delete")
+	})
 }
 
 // An import reads neither a bucket nor an earlier generation.

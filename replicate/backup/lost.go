@@ -61,6 +61,8 @@ type oldDir struct {
 	isChecked bool // it belongs to this mirror, and was read completely
 	private   int  // the number of its private versions that the restored data lacks
 	public    int  // the number of its public zips that the restored data lacks
+
+	resetNodes []string // the directories in it of nodes that were reset, whose versions are not compared
 }
 
 // lossFinder compares the restored catalog with later ones.
