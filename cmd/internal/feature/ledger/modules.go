@@ -3,6 +3,8 @@ package ledger
 import (
 	"cmp"
 	"context"
+	"errors"
+	"fmt"
 	"iter"
 	"slices"
 	"strconv"
@@ -85,6 +87,10 @@ func (v Inventory) List(r api.Request, query api.ModuleQuery) (api.ModuleList, e
 	defer release()
 
 	page, err := v.readPage(ctx, r.Caller, q)
+	if errors.Is(err, artifact.ErrDamaged) && !r.Caller.Admin { // the details may name a private module
+		err = fmt.Errorf("the catalog of this node is damaged; ask an admin to run this query, which shows where: %w",
+			artifact.ErrDamaged)
+	}
 	if err != nil {
 		return api.ModuleList{}, err
 	}

@@ -76,6 +76,23 @@ func TestListSumsVersionsAndPages(t *testing.T) {
 	}
 }
 
+func TestListNamesADamagedRowOnlyToAnAdmin(t *testing.T) {
+	s, _ := open(t)
+	damaged := func(context.Context, catalog.Selection) iter.Seq2[catalog.Selected, error] {
+		return func(yield func(catalog.Selected, error) bool) {
+			yield(catalog.Selected{}, fmt.Errorf("catalog row %q: %w", secret, artifact.ErrDamaged))
+		}
+	}
+
+	for _, isAdmin := range []bool{false, true} {
+		r := api.Request{Request: request("", ""), Caller: &auth.Reader{Admin: isAdmin}}
+		_, err := Inventory{Ledger: s, Stored: damaged}.List(r, api.ModuleQuery{})
+		if !errors.Is(err, artifact.ErrDamaged) || strings.Contains(err.Error(), secret.Path) != isAdmin {
+			t.Errorf("admin %v: got %v, want damage whose row only an admin learns", isAdmin, err)
+		}
+	}
+}
+
 func TestListSinceConfirmsThePeriod(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, _ := open(t)
