@@ -4,6 +4,7 @@ package e2e
 
 import (
 	"bytes"
+	"encoding/json"
 	"flag"
 	"fmt"
 	"math/rand/v2"
@@ -23,6 +24,7 @@ import (
 	"modmirror/cmd/e2e/harness"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/mirrortest"
+	"modmirror/replicate/backup/continuous"
 )
 
 var (
@@ -188,10 +190,25 @@ func (r *restoreRun) round(form restoreForm) {
 	r.wantRevoked(r.step)
 	r.checkUploads(out, a)
 
-	if strings.Contains(out, "writes no backup while it lacks") {
-		out, _ := r.operate("bucket", "take-over", "--yes") // the node may have done so, if it lacks nothing
-		r.note("take the bucket over: %s", out)
+	if r.bucketFlags != nil {
+		r.followStatus()
 	}
+}
+
+// followStatus does what the status advises, until the node writes to the bucket.
+func (r *restoreRun) followStatus() {
+	since, body := time.Now(), ""
+	isWriting := func() bool {
+		_, body = r.Get(r.node, "/status")
+		if strings.Contains(body, "run modmirror bucket take-over") {
+			out, _ := r.operate("bucket", "take-over", "--yes") // the node may just have done so
+			r.diary = append(r.diary, "take the bucket over: "+out)
+		}
+
+		var status struct{ Bucket continuous.Status }
+		return json.Unmarshal([]byte(body), &status) == nil && status.Bucket.Current.After(since)
+	}
+	r.WaitFor("a backup of the restored node", isWriting, func() string { return body })
 }
 
 // Ordinary work.
