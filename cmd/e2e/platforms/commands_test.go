@@ -191,6 +191,7 @@ func (w *walk) ruleCommands() {
 	w.wantSuccess("policy history $PEER")
 
 	w.wantSuccess("token add pipeline --read example.com $PEER")
+	w.wantSuccess("token edit pipeline --read example.org $PEER", "example.org")
 	w.wantSuccess("token rotate pipeline $PEER")
 	w.wantSuccess("token list $PEER", "pipeline")
 	w.wantSuccess("token revoke pipeline $PEER")
