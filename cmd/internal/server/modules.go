@@ -122,6 +122,8 @@ func resolverConfig(n *Node) resolve.Config {
 		ExtraWait:    n.role.extraWait,
 		TakesUploads: n.role.takesUploads,
 		CheckAbsent:  n.replica.Histories.CheckAbsent,
+
+		HasOtherNodes: func() bool { return len(n.replica.Table.Members()) > 1 },
 	}
 }
 

@@ -66,6 +66,7 @@ type Config struct {
 	PassThrough  bool
 	NoLookAhead  bool
 	Direct       bool
+	InCluster    bool // the mirror has other nodes, although Peers may be nil
 
 	Health      func(path string, waited time.Duration) retry.Health
 	AsyncCommit func(module.Version) bool
@@ -124,6 +125,8 @@ func Build(c Config) (*Parts, error) {
 			Settings: c.Settings, Health: c.Health, Direct: c.Direct, TakesUploads: c.Private.IsFromUploads,
 			Sync:        func(context.Context) error { return c.Starved() },
 			CheckAbsent: func(module.Version) error { return nil },
+
+			HasOtherNodes: func() bool { return c.InCluster },
 		},
 		Licences: guard.LicencesConfig{Catalog: noLicences{}, Policy: c.Policy, IsPrivate: isPrivate},
 		Guard: guard.Config{

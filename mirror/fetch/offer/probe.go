@@ -84,10 +84,10 @@ func (s *selection) canDownload(ctx context.Context, fetch func(context.Context,
 }
 
 // hasLocalFault reports whether the obstacle for a module from git is one that no retry repairs, such as
-// a full disk.
+// the full disk of a single node.
 func (s *selection) hasLocalFault() bool {
 	isLocal := errors.Is(s.obstacle, artifact.ErrLocal) || errors.Is(s.obstacle, artifact.ErrNoSpace)
-	return isLocal && s.view.Source.HasUnmarkedFaults
+	return isLocal && s.view.Source.HasUnmarkedFaults && s.config.Resolver.IsSingleNode()
 }
 
 func noDownload(context.Context, artifact.Kind) error { return nil }

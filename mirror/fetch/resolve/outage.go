@@ -159,11 +159,17 @@ func isDown(err error) bool {
 	return artifact.IsFailure(err) || artifact.SearchFailed(err) && !isLastWord
 }
 
+// IsSingleNode reports whether the mirror has no other node. Otherwise a retry can outlast a fault of
+// one machine, such as a full disk, because another node takes over its work.
+func (r *Resolver) IsSingleNode() bool {
+	return r.config.HasOtherNodes == nil || !r.config.HasOtherNodes()
+}
+
 // markForRetry marks failures such as a missing mount as transient. Package git does not, but an
 // older version is worse than a wait. The first seconds give a probe time to date the outage.
 func (r *Resolver) markForRetry(mv module.Version, got result, start time.Time) error {
 	path, err := mv.Path, got.err
-	if errors.Is(err, artifact.ErrLocal) && retry.Of(err) == nil {
+	if errors.Is(err, artifact.ErrLocal) && retry.Of(err) == nil && r.IsSingleNode() {
 		return err
 	}
 
