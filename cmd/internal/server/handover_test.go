@@ -3,6 +3,7 @@
 package server
 
 import (
+	"context"
 	"testing"
 	"time"
 
@@ -21,7 +22,7 @@ func TestLeaderStaysIfNoCatalogHasRoom(t *testing.T) {
 
 		replica := lead.serving().n.replica
 		listing := artifact.Listing{Path: "example.com/x", Versions: []string{"v1.0.0"}, Listed: time.Now()}
-		go func() { _ = replica.Publisher.PublishListing(z.t.Context(), listing) }()
+		z.inBackground(func(ctx context.Context) { _ = replica.Publisher.PublishListing(ctx, listing) })
 
 		z.sleep(10 * time.Second) // until all nodes have each other's status
 		_, before, _ := replica.Leader()

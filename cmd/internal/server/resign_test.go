@@ -3,6 +3,7 @@
 package server
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -39,8 +40,9 @@ func (z *zones) term() (term uint64) {
 	return term
 }
 
-// proposeLarge proposes an entry of more than 10 kB, and retries in an outage.
-func (z *zones) proposeLarge(n *simNode) {
+// startLargeProposal proposes an entry of more than 10 kB in the background, and retries in an
+// outage.
+func (z *zones) startLargeProposal(n *simNode) {
 	now := time.Now().Truncate(time.Second)
 	listing := artifact.Listing{Path: fmt.Sprint("example.com/at", now.Unix()), Listed: now}
 	for i := range 500 {
@@ -48,15 +50,19 @@ func (z *zones) proposeLarge(n *simNode) {
 	}
 
 	publisher := n.serving().n.replica.Publisher
-	for range 30 {
-		if err := publisher.PublishListing(z.t.Context(), listing); !errors.Is(err, artifact.ErrUnavailable) {
-			if err != nil && z.t.Context().Err() == nil {
-				z.t.Error(err)
+	z.inBackground(func(ctx context.Context) {
+		for range 30 {
+			if err := publisher.PublishListing(ctx, listing); !errors.Is(err, artifact.ErrUnavailable) {
+				if err != nil && ctx.Err() == nil {
+					z.t.Error(err)
+				}
+				return
 			}
-			return
+			if !task.Sleep(ctx, time.Second) {
+				return
+			}
 		}
-		task.Sleep(z.t.Context(), time.Second)
-	}
+	})
 }
 
 // proposeSmall proposes an entry that fits into a small packet.
@@ -66,11 +72,13 @@ func (z *zones) proposeSmall(n *simNode) error {
 	return n.serving().n.replica.Publisher.PublishListing(z.t.Context(), listing)
 }
 
-// proposeWhileLeading has n propose a small entry every second, until leader is replaced.
-func (z *zones) proposeWhileLeading(leader, n *simNode) {
-	for leads(leader) && z.proposeSmall(n) == nil {
-		task.Sleep(z.t.Context(), time.Second)
-	}
+// startSmallProposals has n propose a small entry every second, until leader is replaced.
+func (z *zones) startSmallProposals(leader, n *simNode) {
+	z.inBackground(func(ctx context.Context) {
+		for ctx.Err() == nil && leads(leader) && z.proposeSmall(n) == nil {
+			task.Sleep(ctx, time.Second)
+		}
+	})
 }
 
 func leads(n *simNode) bool { return n.serving().n.replica.IsActiveLeader() }
@@ -144,10 +152,10 @@ func TestLeaderThatLosesLargePacketsIsReplaced(t *testing.T) {
 
 				z.dropLarge(preferred, tt.out, tt.in)
 				if tt.isBusy {
-					go z.proposeLarge(healthy[0])
+					z.startLargeProposal(healthy[0])
 				}
 				if tt.ownCommits {
-					go z.proposeWhileLeading(preferred, preferred)
+					z.startSmallProposals(preferred, preferred)
 				}
 				began := time.Now()
 				if !z.waitForLeaderAmong(healthy) {
@@ -183,7 +191,7 @@ func TestLeaderResignsAfterOneLinkTestIfAProposalStalls(t *testing.T) {
 		z.sleep(15 * time.Second) // longer than the pause after a link test during the start
 		z.dropLarge(lead, 0, 8000)
 
-		go z.proposeLarge(x)
+		z.startLargeProposal(x)
 		z.sleep(13 * time.Second)
 		if lead.serving().n.replica.ResignedFor() == 0 {
 			z.t.Error("the leader has not resigned 13 s after a proposal stalled")
@@ -210,7 +218,7 @@ func TestLeaderStaysIfAProposalIsLateForAnotherReason(t *testing.T) {
 				z.sleep(5 * time.Second)
 				fault(z, lead, x)
 
-				go z.proposeLarge(x)
+				z.startLargeProposal(x)
 				z.sleep(time.Minute)
 				if lead.serving().n.replica.ResignedFor() > 0 {
 					z.t.Error("the leader has resigned")
@@ -232,7 +240,7 @@ func TestLeaderStaysIfOnlyTheProposalOfAReplicaStalls(t *testing.T) {
 			z.dropLarge(n, 8000, 8000)
 		}
 
-		go z.proposeLarge(z.named("a2"))
+		z.startLargeProposal(z.named("a2"))
 		z.sleep(time.Minute)
 		if got := z.term(); got != term {
 			z.t.Errorf("the term is %d, want %d", got, term)
@@ -277,7 +285,7 @@ func TestLeaderBehindFirewallDoesNotResignForStalledEntries(t *testing.T) {
 			n.disk.setLogFault(simAllFull, 15*time.Second)
 		}
 
-		go z.proposeLarge(lead)
+		z.startLargeProposal(lead)
 		z.sleep(time.Minute)
 		if lead.serving().n.replica.ResignedFor() > 0 {
 			z.t.Error("the leader has resigned")
@@ -325,8 +333,8 @@ func TestLeaderLeavesAZoneThatLosesLargePackets(t *testing.T) {
 				}
 
 				term := z.term()
-				go z.proposeLarge(neighbour)
-				go z.proposeWhileLeading(preferred, neighbour)
+				z.startLargeProposal(neighbour)
+				z.startSmallProposals(preferred, neighbour)
 				if z.waitForLeaderAmong(healthy) && z.term() > term+1 {
 					z.t.Errorf("%d elections, want 1", z.term()-term)
 				}
@@ -370,7 +378,7 @@ func TestLeaderStaysIfAnElectionWouldNotHelp(t *testing.T) {
 
 				fault(z)
 				for range 6 {
-					go z.proposeLarge(lead)
+					z.startLargeProposal(lead)
 					z.sleep(10 * time.Second)
 				}
 				if got := z.term(); got != term {
@@ -433,7 +441,7 @@ func TestBrokenLinksEverywhereStartNoSeriesOfElections(t *testing.T) {
 		}
 		work := func() {
 			for range 3 {
-				go z.proposeLarge(z.nodes[0])
+				z.startLargeProposal(z.nodes[0])
 				z.sleep(30 * time.Second)
 			}
 		}

@@ -60,6 +60,8 @@ type sim struct {
 
 	clients sync.WaitGroup
 	lives   sync.WaitGroup
+
+	background []func() // each stops a goroutine of inBackground, and waits for it
 }
 
 // simNode is a machine. Its disk is replaced by a wipe.

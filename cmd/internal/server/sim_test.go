@@ -1,11 +1,13 @@
 package server
 
 import (
+	"context"
 	"flag"
 	"fmt"
 	"math/rand/v2"
 	"runtime/debug"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -155,8 +157,24 @@ func (s *sim) steps(steps ...func()) {
 	}
 }
 
+// inBackground runs f beside the test. Before any node stops, end cancels f and waits for it.
+func (s *sim) inBackground(f func(ctx context.Context)) {
+	ctx, cancel := context.WithCancel(context.Background())
+	var running sync.WaitGroup
+	running.Go(func() { f(ctx) })
+
+	s.background = append(s.background, func() {
+		cancel()
+		running.Wait()
+	})
+}
+
 // end stops everything, so that nothing is left in the bubble.
 func (s *sim) end() {
+	for _, stop := range s.background {
+		stop()
+	}
+
 	for _, n := range s.nodes {
 		n.stop()
 	}

@@ -87,7 +87,7 @@ func TestLeaderIsNotReadyForWritesIfNoFollowerCanWrite(t *testing.T) {
 				for _, n := range z.others(lead) {
 					n.disk.setLogFault(fault, 30*time.Second)
 				}
-				go z.proposeLarge(lead)
+				z.startLargeProposal(lead)
 				z.sleep(20 * time.Second)
 
 				z.wantNoWrites(lead)
