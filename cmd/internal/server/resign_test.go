@@ -40,6 +40,15 @@ func (z *zones) term() (term uint64) {
 	return term
 }
 
+// leaderChanges returns how often each node has seen another node become the leader.
+func leaderChanges(nodes []*simNode) map[*simNode]int64 {
+	changes := make(map[*simNode]int64)
+	for _, n := range nodes {
+		_, changes[n], _ = n.serving().n.replica.Leader()
+	}
+	return changes
+}
+
 // startLargeProposal proposes an entry of more than 10 kB in the background, and retries in an
 // outage.
 func (z *zones) startLargeProposal(n *simNode) {
@@ -332,11 +341,16 @@ func TestLeaderLeavesAZoneThatLosesLargePackets(t *testing.T) {
 					}
 				}
 
-				term := z.term()
+				before := leaderChanges(healthy)
 				z.startLargeProposal(neighbour)
 				z.startSmallProposals(preferred, neighbour)
-				if z.waitForLeaderAmong(healthy) && z.term() > term+1 {
-					z.t.Errorf("%d elections, want 1", z.term()-term)
+				z.waitForLeaderAmong(healthy)
+
+				// The term proves nothing, because the healthy voters can split their votes.
+				for n, changes := range leaderChanges(healthy) {
+					if got := changes - before[n]; got > 1 {
+						z.t.Errorf("%s has seen %d new leaders, want 1", n.name, got)
+					}
 				}
 
 				z.net.heal()
