@@ -21,6 +21,7 @@ func TestRecheckTellsRemovalsFromOtherRefusals(t *testing.T) {
 		codes, body string
 		wantReason  string // "" if the version is not removed
 		wantUndone  bool
+		wantFailure bool
 	}{
 		"removed":                   {status: 403, codes: "content removed", body: removed + "leak", wantReason: blocked + ": leak"},
 		"a gateway drops the codes": {status: 403, body: removed + "leak", wantReason: blocked + ": leak"},
@@ -28,7 +29,7 @@ func TestRecheckTellsRemovalsFromOtherRefusals(t *testing.T) {
 		"the reason quotes a malware report": {status: 403, codes: "content removed",
 			body: removed + "see below\n" + mirrortest.MalwareText, wantReason: blocked + ": see below"},
 		"a rule quotes a removal": {status: 403, codes: "content", body: "v1.0.0 is refused\nreason: " + removed, wantUndone: true},
-		"narrowed token":          {status: 403, codes: "none", body: "no permission"},
+		"narrowed token":          {status: 403, codes: "none", body: "no permission", wantFailure: true},
 		"not found":               {status: 404, body: removed},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -43,7 +44,10 @@ func TestRecheckTellsRemovalsFromOtherRefusals(t *testing.T) {
 			}
 			defer l.Close()
 
-			block, found, _ := l.Recheck(t.Context(), m)
+			block, found, err := l.Recheck(t.Context(), m)
+			if (err != nil) != tt.wantFailure {
+				t.Errorf("Recheck() fails with %v, want a failure: %v", err, tt.wantFailure)
+			}
 			if found != (tt.wantReason != "") || block.Removed != found || block.Reason != tt.wantReason {
 				t.Errorf("Recheck() = %+v, %v, want the reason %q", block, found, tt.wantReason)
 			}
