@@ -133,9 +133,40 @@ func TestPipelineOfTheManualKeepsWaivers(t *testing.T) {
 	s.Subtest("a new refusal stops the pipeline once", func(*testing.T) {
 		s.WantContains(pipeline(rules), "are new:\n  "+banned.String()+"\nexit code 1")
 		operator("policy", "apply", filepath.Join(s.Dir, "policy.yaml"), "--keep-waivers")
-		s.WantContains(pipeline(rules+"- deny: example.com/unused\n"), "policy 4 is in force", "exit code 0")
+		rules += "- deny: example.com/unused\n"
+		s.WantContains(pipeline(rules), "policy 4 is in force", "exit code 0")
 	})
 
 	s.WantStatus(p, zipAt(lib), http.StatusOK)
 	s.WantStatus(p, zipAt(banned), http.StatusForbidden)
+
+	s.Subtest("a denial by hand stays until the file has it and drops it", func(t *testing.T) {
+		evil := s.AddPublic("evil")
+		s.Write("night.yaml", "rules:\n"+rules+"- deny: "+evil.Path+"\n  reason: steals credentials\n")
+		operator("policy", "apply", filepath.Join(s.Dir, "night.yaml"), "--keep-waivers")
+
+		out := pipeline(rules)
+		s.WantContains(out, "nothing has changed", "--replaces 5", "exit code 1")
+		s.WantResponse(p, zipAt(evil), http.StatusForbidden, "steals credentials")
+
+		advice := regexp.MustCompile(`(?m)^ *add: (.*)$`).FindStringSubmatch(out)
+		if advice == nil {
+			t.Fatalf("got no line to add in:\n%s", out)
+		}
+		s.WantContains(pipeline(rules+advice[1]), "exit code 0")
+		s.WantResponse(p, zipAt(evil), http.StatusForbidden, "steals credentials")
+
+		s.WantContains(pipeline(rules), "exit code 0")
+		s.WantStatus(p, zipAt(evil), http.StatusOK)
+	})
+
+	s.Subtest("a waiver of the file stays withdrawn", func(*testing.T) {
+		waived := rules + "waivers: [{module: " + banned.Path + ", owner: a, reason: b, until: 2999-01-01}]\n"
+		s.WantContains(pipeline(waived), "policy 8 is in force")
+		s.Write("night.yaml", "rules:\n"+rules)
+		operator("policy", "apply", filepath.Join(s.Dir, "night.yaml"), "--keep-waivers", "--replaces", "8")
+
+		s.WantContains(pipeline(waived), "delete "+banned.Path+" from the entry in line 5", "exit code 1")
+		s.WantStatus(p, zipAt(banned), http.StatusForbidden)
+	})
 }

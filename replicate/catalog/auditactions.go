@@ -10,10 +10,11 @@ const (
 	ActionTokenShrink    = "token shrink"
 	ActionSignInRules    = "sign-in rules"
 
-	ActionPolicyApply   = "policy apply"
-	ActionWaiverApprove = "waiver approve"
-	ActionWaiverDecline = "waiver decline"
-	ActionViewRefused   = "view refused source"
+	ActionPolicyApply    = "policy apply"
+	ActionPolicyPipeline = "policy pipeline"
+	ActionWaiverApprove  = "waiver approve"
+	ActionWaiverDecline  = "waiver decline"
+	ActionViewRefused    = "view refused source"
 
 	ActionRemove     = "remove"
 	ActionUndoRemove = "undo remove"

@@ -15,8 +15,8 @@ import (
 type Facts struct {
 	Trees []ExportedTree `json:"trees,omitempty"` // of ActionExport
 	Parts []ImportedPart `json:"parts,omitempty"` // of ActionImport
-	// Addresses hold the bucket before an ActionBucketMove, the [MovedTag] of an ActionTagMove, or
-	// the receipt for the removals of an ActionImport.
+	// Addresses hold the bucket before an ActionBucketMove, the [MovedTag] of an ActionTagMove, the
+	// [PipelineRun] of an ActionPolicyPipeline, or the receipt for the removals of an ActionImport.
 	Addresses []string `json:"-"`
 	// Clusters hold the [Rejection] of ActionClusterReject and ActionBucketTakeOver. Those of
 	// ActionRestore are ancestors, and come only from [OldFacts]: see [Reader.Ancestors].

@@ -42,7 +42,7 @@ func ruleChangedBy(action string) (_ Rule, ok bool) {
 	case catalog.ActionTokenRevoke, catalog.ActionTokenRevokeOwn, catalog.ActionTokenRotate, catalog.ActionTokenShrink,
 		catalog.ActionTokenEdit:
 		return RevokedTokens, true
-	case catalog.ActionWaiverDecline, catalog.ActionViewRefused, catalog.ActionUpload,
+	case catalog.ActionWaiverDecline, catalog.ActionViewRefused, catalog.ActionUpload, catalog.ActionPolicyPipeline,
 		catalog.ActionTagMove, catalog.ActionTagDismiss, catalog.ActionFinalize:
 		return 0, false
 	}
