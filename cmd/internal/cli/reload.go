@@ -23,6 +23,7 @@ func reloadCommand() *cobra.Command {
 		Short: "Make a running node read its configuration file again",
 		Long: `Make the node on this machine read its configuration file again, and wait for the result.
 systemctl reload modmirror runs this command. SIGHUP does the same, with the result in the log.
+The node also reads its advisory feeds at once.
 
 The node applies these settings without a restart:
   ` + strings.Join(config.Reloadable, ", ") + `

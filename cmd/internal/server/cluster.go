@@ -86,6 +86,9 @@ func newCluster(n *Node) *cluster.Cluster {
 		Status:     func(ctx context.Context) cluster.Status { return n.later.reporter.selfStatus(ctx) },
 		OnStatus: func(s *cluster.Status) {
 			n.agreement.record(s)
+			if n.later.mirror.Load() != nil {
+				n.rules.feeds.NotePeer(s.ID, s.Advisories)
+			}
 			n.probeReportedOutages(s)
 		},
 		Draining:     func() bool { return n.later.mirror.Load().Draining() },

@@ -31,6 +31,7 @@ func (r *reporter) selfStatus(ctx context.Context) cluster.Status {
 	s.Priority = r.n.config.Cluster.Priority
 	s.KeepLeader = max(r.n.members.PinnedFor(s.Seen), r.n.replica.ResignedFor())
 	s.Settings, s.Entries = r.n.agreement.local()
+	s.Advisories = r.n.rules.feeds.Announced()
 	s.LostHeads = r.n.ownSumDB.DB.LostHeads()
 	s.Draining = r.n.mirror.Draining()
 	if r.n.follower != nil {

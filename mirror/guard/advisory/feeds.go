@@ -54,6 +54,8 @@ type Feeds struct {
 	// guarded by mu.
 	byKey         map[string]*feed
 	policySources []string // guarded by mu; the sources that were given to Set
+	// peerCopies has the last announcement of each other node. It is guarded by mu.
+	peerCopies map[string]map[string]string
 }
 
 // feed is this node's copy of one advisory feed.
@@ -70,12 +72,16 @@ type feed struct {
 	// field is guarded by Feeds.mu.
 	lastUsed time.Time
 
-	refreshNow task.Signal // triggers an early refresh
+	refreshNow task.Signal            // triggers an early refresh
+	prompts    chan prompt            // refreshes that another node or an operator has asked for
+	announced  atomic.Pointer[string] // see [Feeds.Announced]
 	// installing is held while a copy from the central mirror is checked and installed.
 	installing sync.Mutex
 }
 
-func newFeed(key string) *feed { return &feed{key: key, refreshNow: task.NewSignal()} }
+func newFeed(key string) *feed {
+	return &feed{key: key, refreshNow: task.NewSignal(), prompts: make(chan prompt, maxPrompts)}
+}
 
 // Status is the state of one feed on this node.
 type Status struct {
@@ -90,10 +96,11 @@ type Status struct {
 func Open(c Config) *Feeds {
 	c.Log = cmp.Or(c.Log, slog.New(slog.DiscardHandler))
 	s := &Feeds{
-		config:  c,
-		byKey:   map[string]*feed{},
-		wake:    task.NewSignal(),
-		parsing: make(task.Semaphore, 1),
+		config:     c,
+		byKey:      map[string]*feed{},
+		peerCopies: map[string]map[string]string{},
+		wake:       task.NewSignal(),
+		parsing:    make(task.Semaphore, 1),
 	}
 	s.active.Store(&map[string]*feed{})
 	s.pins.Store(&Pins{})

@@ -42,6 +42,7 @@ func (s *Feeds) refreshLoop(ctx context.Context, source string, f *feed) {
 	began := time.Now()
 	backoff := time.Second
 	alarmed := false
+	var cause prompt
 	for {
 		err := s.refresh(ctx, source, f)
 		if ctx.Err() != nil {
@@ -67,13 +68,35 @@ func (s *Feeds) refreshLoop(ctx context.Context, source string, f *feed) {
 			}
 		}
 		f.status.Store(&status)
+		f.finish(cause)
 
-		select {
-		case <-time.After(wait):
-		case <-f.refreshNow:
-			began = time.Now()
-		case <-ctx.Done():
+		var isEarly bool
+		cause, isEarly = f.awaitRefresh(ctx, wait)
+		if ctx.Err() != nil {
 			return
+		}
+		if isEarly {
+			began = time.Now()
+		}
+	}
+}
+
+// awaitRefresh waits until the next refresh is due, or ctx is done. It returns the prompt that has
+// caused the refresh, if any, and reports whether [feed.refreshNow] has.
+func (f *feed) awaitRefresh(ctx context.Context, wait time.Duration) (_ prompt, isEarly bool) {
+	due := time.After(wait)
+	for {
+		select {
+		case <-due:
+			return prompt{}, false
+		case <-f.refreshNow:
+			return prompt{}, true
+		case p := <-f.prompts:
+			if !f.has(p.copy) {
+				return p, false
+			}
+		case <-ctx.Done():
+			return prompt{}, false
 		}
 	}
 }
