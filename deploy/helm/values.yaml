@@ -100,6 +100,9 @@ podAnnotations: {}
 podLabels: {}
 extraVolumes: []
 extraVolumeMounts: []
+# Containers that start before each node, and run beside it, such as one that renews a token in one of extraVolumes.
+# They need Kubernetes 1.29. See docs/kubernetes.md#renew-a-token.
+extraContainers: []
 # On OpenShift, set runAsUser, runAsGroup and fsGroup to null. It adds its own user to the container.
 podSecurityContext:
   runAsNonRoot: true

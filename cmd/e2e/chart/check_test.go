@@ -191,3 +191,18 @@ func TestCheckHasControllerForDrains(t *testing.T) {
 		t.Errorf("controller = %v, want the installed Secret", owner)
 	}
 }
+
+func TestExtraContainersStartBeforeEachNode(t *testing.T) {
+	const values = "extraContainers: [{name: renew, image: renewer}]"
+	objects := render(t, values, render(t, "", nil))
+
+	for name, pod := range map[string]core.PodSpec{
+		"node":  get[apps.StatefulSet](t, objects, "modmirror").Spec.Template.Spec,
+		"check": get[core.Pod](t, objects, checkPod).Spec,
+	} {
+		first := pod.InitContainers[0]
+		if first.Name != "renew" || first.RestartPolicy == nil || *first.RestartPolicy != core.ContainerRestartPolicyAlways {
+			t.Errorf("the %s starts with %v, want the sidecar renew", name, first)
+		}
+	}
+}

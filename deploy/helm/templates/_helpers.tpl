@@ -119,6 +119,13 @@ securityContext:
   capabilities: {drop: [ALL]}
 {{- end }}
 
+{{/* extraContainers as sidecars, in JSON. Kubernetes starts them before the node, and does not wait for them to end. */}}
+{{- define "modmirror.sidecars" -}}
+{{- $all := list -}}
+{{- range .Values.extraContainers }}{{ $all = append $all (merge (dict "restartPolicy" "Always") .) }}{{ end -}}
+{{- toJson $all -}}
+{{- end }}
+
 {{- define "modmirror.probes" -}}
 {{- $scheme := ternary "HTTP" "HTTPS" (empty .Values.secrets.tls) -}}
 startupProbe:

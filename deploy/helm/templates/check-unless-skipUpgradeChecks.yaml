@@ -75,6 +75,9 @@ spec:
       requiredDuringSchedulingIgnoredDuringExecution:
         nodeSelectorTerms: [{matchExpressions: [{key: topology.kubernetes.io/zone, operator: Exists}]}]
   {{- end }}
+  {{- if and $startsNode .Values.extraContainers }}
+  initContainers: {{ include "modmirror.sidecars" . }}
+  {{- end }}
   containers:
     - resources: {{ include "modmirror.checkResources" $upgrade }}
       {{- omit $node "resources" "args" "env" "volumeMounts" | toYaml | nindent 6 }}

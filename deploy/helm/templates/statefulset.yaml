@@ -84,6 +84,9 @@ spec:
       labelSelector:
         matchLabels: {{- include "modmirror.nodeLabels" . | nindent 10 }}
   initContainers:
+    {{- range include "modmirror.sidecars" . | fromJsonArray }}
+    - {{ toJson . }}
+    {{- end }}
     # It keeps the node stopped if the pod is in maintenance.pods. No probe restarts an init container.
     - name: maintenance
       {{- include "modmirror.container" . | nindent 6 }}
