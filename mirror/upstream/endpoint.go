@@ -22,7 +22,7 @@ type Endpoint struct {
 // NewEndpoint returns an Endpoint for an https, http or file URL, which may include credentials.
 func NewEndpoint(rawURL string, c Config) (*Endpoint, error) {
 	c = c.withDefaults()
-	src, err := newSource(withScheme(strings.TrimSpace(rawURL)), c, newNetwork(c, nil))
+	src, err := newPublicSource(withScheme(strings.TrimSpace(rawURL)), c, newNetwork(c, nil))
 	if err != nil {
 		return nil, fmt.Errorf("the given address %w", err)
 	}

@@ -83,7 +83,7 @@ func Parse(goproxy string, c Config) (*List, error) {
 			continue
 		}
 
-		src, err := newSource(withScheme(raw), c, l.network)
+		src, err := newPublicSource(withScheme(raw), c, l.network)
 		if err != nil {
 			return nil, fmt.Errorf("entry %d of the upstream list %w", i, err)
 		}

@@ -62,6 +62,10 @@ type Config struct {
 	// RetryFor is how long failed requests are retried; see [retry.Host]. Zero disables retries.
 	RetryFor time.Duration
 
+	// Login is the credential for one host, in [Parse] and [NewEndpoint]. Private entries have their
+	// own. It may be nil.
+	Login *Login
+
 	// Brake is told when a source of public modules limits the rate of requests. It may be nil.
 	Brake *retry.Brake
 

@@ -166,6 +166,7 @@ func (c *Node) Files() []string {
 		c.Access.WebhookSecret,
 		c.Edge.TokenFile,
 		c.OTLP.HeaderFile,
+		c.UpstreamLogin.Token, c.UpstreamLogin.Password,
 	})
 	for _, issuer := range c.Access.OIDC {
 		files = append(files, issuer.Client.SecretFile)

@@ -110,6 +110,8 @@ func (c *Node) centreConflicts() []conflict {
 	const source = "fetches from its primary mirror only"
 	return []conflict{
 		{isSet: c.Upstream != "", flag: "--upstream", why: source},
+		{isSet: c.UpstreamLogin.Token != "", flag: "--upstream-token-file", why: source},
+		{isSet: c.UpstreamLogin.Password != "", flag: "--upstream-password-file", why: source},
 		{isSet: c.Offline, flag: "--offline", why: source},
 		{isSet: c.Cluster.NoUpstream, flag: "--no-upstream", why: source},
 		{isSet: len(c.Private) > 0, flag: "--private", why: "gets the private entries from its primary mirror"},

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/spf13/pflag"
+
+	"modmirror/mirror/upstream"
 )
 
 // Node holds the settings of "modmirror serve". All fields except Build and Origin are set by
@@ -52,12 +54,14 @@ type Node struct {
 	Bucket      Bucket
 
 	UncompressedSize Size
+	UpstreamLogin    upstream.LoginFiles
 }
 
 // Flags declares c's settings on fs, with their defaults.
 func (c *Node) Flags(fs *pflag.FlagSet) {
 	Group(fs, "Common", c.commonFlags)
 	Group(fs, "Clients", c.clientFlags)
+	Group(fs, "Login at the upstream", c.upstreamLoginFlags)
 	Group(fs, "Caching", c.cacheFlags)
 	Group(fs, "Cluster", c.Cluster.flags)
 	Group(fs, "Following another mirror", c.Follow.flags)
@@ -193,6 +197,10 @@ func (c *Node) Validate() error {
 		return Errorf("--offline and --no-upstream: set only one; the first fetches nothing, the second fetches through other nodes")
 	}
 	if err := c.Follow.validate(c.Offline, c.Cluster.NoUpstream); err != nil {
+		return err
+	}
+
+	if err := c.validateUpstreamLogin(); err != nil {
 		return err
 	}
 

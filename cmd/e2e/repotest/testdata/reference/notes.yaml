@@ -13,6 +13,7 @@ settings:
   upstream: >-
     `file:///dir` and `off` work, and `direct` [fetches from git](private-modules.md#public-modules-from-git). A URL may have a password.
     The node does not merge version lists: the first entry that has a module supplies its list.
+  upstream-login-host: A URL of `--follow` or `--sumdb` with the same host and port gets the credential too, unless it has a password.
   sumdb: The node reaches them through the upstream if the upstream proxies them, and otherwise directly. There is no `off`.
   private: See [private modules](private-modules.md).
   listen-cert: It also turns on HTTP/2.
