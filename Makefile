@@ -7,9 +7,9 @@ export CGO_ENABLED = 0
 # Their low priority keeps them from delaying the tests that already run.
 TOOLEXEC = /usr/bin/env GOGC=400 GOMEMLIMIT=1GiB nice
 BUILD_FLAGS = -trimpath '-toolexec=$(TOOLEXEC)'
-# Only a debugger reads DWARF; stack traces and profiles do not. The standard library is compiled as usual, because the
-# programs that tests build share it.
-BUILD_FLAGS += -gcflags=all=-dwarf=false -gcflags=std=
+# Only a debugger reads DWARF; stack traces and profiles do not. The standard library gets no exception: the pattern
+# "std" misses the packages that only a test imports, so such a test would compile everything a second time.
+BUILD_FLAGS += -gcflags=all=-dwarf=false
 export GOFLAGS := $(filter-out $(BUILD_FLAGS),$(shell go env GOFLAGS)) $(BUILD_FLAGS)
 
 # No test asks a cloud's metadata address for the keys of a bucket.

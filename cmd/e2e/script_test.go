@@ -88,7 +88,7 @@ func setupScript(env *testscript.Env, goCache string) error {
 		"GOMODCACHE="+modcache,
 		"GOENV=off",
 		"GOTOOLCHAIN=local",
-		"GOFLAGS=-modcacherw -mod=mod -trimpath", // as make builds, so that the cache has the standard library
+		"GOFLAGS=-modcacherw -mod=mod -trimpath", // as other tests build, so that they share the standard library
 		"CGO_ENABLED=0",
 		harness.QuickExit,
 		harness.NoTelemetry,

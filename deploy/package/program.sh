@@ -4,4 +4,4 @@
 # The compiler's flags are those of make build, whose cache it shares.
 set -eu
 CGO_ENABLED=0 GOOS=$1 GOARCH=$2 GOAMD64=v1 GOARM64=v8.0 GOWORK=off GOFLAGS='-trimpath -buildvcs=false' \
-	go build -gcflags=all=-dwarf=false -gcflags=std= -ldflags "-s -w $LDFLAGS" -o "$3" ./cmd/modmirror
+	go build -gcflags=all=-dwarf=false -ldflags "-s -w $LDFLAGS" -o "$3" ./cmd/modmirror

@@ -113,7 +113,7 @@ func buildCommit(commit, version string) (bin string, err error) {
 	// These are the flags of .ci/ahead.mk, and for the dependencies those of make build.
 	bin = filepath.Join(dir, "modmirror")
 	cmd := exec.Command("go", "build", "-trimpath", "-buildvcs=false",
-		"-gcflags=all=-dwarf=false", "-gcflags=modmirror/...=-l -dwarf=false", "-gcflags=std=",
+		"-gcflags=all=-dwarf=false", "-gcflags=modmirror/...=-l -dwarf=false",
 		"-ldflags", "-w -X main.version="+version, "-o", bin, "./cmd/modmirror")
 	cmd.Dir = dir
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
