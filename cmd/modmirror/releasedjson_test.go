@@ -222,6 +222,7 @@ func (d *documents) addTokens() {
 		Secret string `json:"secret"`
 	}
 	d.command("token add", withSecret{}, "ci", "--read=*", d.here)
+	d.command("token edit", api.Token{}, "ci", "--read=example.com", d.here)
 	d.command("token rotate", withSecret{}, "ci", d.here)
 	d.command("token revoke", api.Token{}, "ci", d.here)
 	d.command("token revoke --person", api.PersonRevoked{}, "dev@example.com", d.here)
@@ -390,6 +391,7 @@ func (d *documents) addTypes() {
 	for name, like := range map[string]any{
 		"body of POST /v1/tokens":          api.TokenRequest{},
 		"body of POST /v1/tokens/revoke":   api.Revocation{},
+		"body of POST /v1/tokens/edit":     api.TokenEdit{},
 		"body of POST /v1/tokens/rotate":   api.Rotation{},
 		"body of POST /v1/policy":          api.PolicyRequest{},
 		"body of POST /v1/removals":        api.Removal{},

@@ -4,7 +4,7 @@ import "testing"
 
 func TestWindowBeginsWithTheLevelOfThePreviousRelease(t *testing.T) {
 	t.Parallel()
-	for level, want := range map[int]bool{firstLevel: false, 23: false, 24: true} {
+	for level, want := range map[int]bool{firstLevel: false, 24: false, 25: true} {
 		if got := HasRollbackWindow(level); got != want {
 			t.Errorf("HasRollbackWindow(%d) = %v, want %v", level, got, want)
 		}

@@ -8,8 +8,8 @@ import (
 
 // The oldest release that works beside this one, and the feature level that it supports.
 const (
-	oldestRelease = "0.12.0"
-	oldestLevel   = 24
+	oldestRelease = "0.13.0"
+	oldestLevel   = 25
 )
 
 // isTooOld reports whether h is from before [oldestRelease]. Several releases share a level, so the

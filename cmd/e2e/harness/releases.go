@@ -39,6 +39,7 @@ var Releases = []PastRelease{
 	{"45506fc3", "0.10.0", 24},
 	{"3cb55e4e", "0.11.0", 24},
 	{"598d0331", "0.12.0", 24},
+	{"66e00743", "0.13.0", 25},
 }
 
 // LastRelease is the only release whose program works together with this tree.

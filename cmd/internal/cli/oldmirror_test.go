@@ -20,8 +20,8 @@ func TestOldMirrorIsRefusedOnItsClientPort(t *testing.T) {
 		refused bool
 	}{
 		{"2bacdab", true},
-		{"0.11.0+3cb55e4e", true},
-		{"0.12.0+598d0331", false},
+		{"0.12.0+598d0331", true},
+		{"0.13.0+66e00743", false},
 		{"own-build", false},
 	} {
 		var asked atomic.Int64
@@ -38,7 +38,7 @@ func TestOldMirrorIsRefusedOnItsClientPort(t *testing.T) {
 
 		want := "the request has arrived"
 		if tt.refused {
-			want = "upgrade to 0.12.0 first, or stop all nodes"
+			want = "upgrade to 0.13.0 first, or stop all nodes"
 			wantOutput(t, append([]string{"status"}, target...), 1, want)
 		}
 		for _, command := range commands {
