@@ -30,6 +30,7 @@ const (
 	ActionImport            = "import"
 	ActionSigningKeyMake    = "signing-key make"
 	ActionSigningKeyReplace = "signing-key replace"
+	ActionSigningKeyRetire  = "signing-key retire" // names a key that has been replaced
 
 	ActionSumDBAdd    = "sumdb add"
 	ActionSumDBRetire = "sumdb retire"

@@ -16,7 +16,8 @@ type Facts struct {
 	Trees []ExportedTree `json:"trees,omitempty"` // of ActionExport
 	Parts []ImportedPart `json:"parts,omitempty"` // of ActionImport
 	// Addresses hold the bucket before an ActionBucketMove, the [MovedTag] of an ActionTagMove, the
-	// [PipelineRun] of an ActionPolicyPipeline, or the receipt for the removals of an ActionImport.
+	// [PipelineRun] of an ActionPolicyPipeline, the receipt for the removals of an ActionImport, or
+	// the verifier of an ActionSigningKeyRetire.
 	Addresses []string `json:"-"`
 	// Clusters hold the [Rejection] of ActionClusterReject and ActionBucketTakeOver. Those of
 	// ActionRestore are ancestors, and come only from [OldFacts]: see [Reader.Ancestors].
