@@ -20,6 +20,7 @@ type comparison struct {
 	now      time.Time
 
 	revocations *revocationFinder
+	tokens      *tokenFinder
 	losses      *lossFinder
 	unread      []string // describes the later data that cannot be read
 
@@ -31,28 +32,20 @@ type comparison struct {
 	hasOtherMirror bool // the replaced mirror is another cluster, whose changes may not be in the bucket
 }
 
-// A relation describes how later data is related to the restored catalog.
-type relation struct {
-	ours, theirs history.State
-	continues    bool // it is the restored state, or a later one of the same history
-	precedes     bool // it is an earlier state of the same history
-	isComplete   bool // it continues, and all its tokens and rules are readable
-}
-
 // compare adds the changes of d. An error means that d cannot be read completely.
 func (k *comparison) compare(ctx context.Context, d laterData) error {
 	rel, rulesErr := k.relate(ctx, d)
-	isRelated := rel.theirs.IsRelated(rel.ours)
+	isRelated := rel.Theirs.IsRelated(rel.Ours)
 
 	// A history that the operator has given up may be a test, which has revoked tokens at will.
-	k.rejected = slices.Concat(k.rejected, rel.ours.Rejected, rel.theirs.Rejected)
-	isRejected := rel.theirs.Cluster != rel.ours.Cluster && slices.Contains(k.rejected, rel.theirs.Cluster)
+	k.rejected = slices.Concat(k.rejected, rel.Ours.Rejected, rel.Theirs.Rejected)
+	isRejected := rel.Theirs.Cluster != rel.Ours.Cluster && slices.Contains(k.rejected, rel.Theirs.Cluster)
 	if isRejected && d.origin == otherNode {
 		return nil
 	}
 
-	if isRelated && !rel.precedes {
-		rulesErr = errors.Join(rulesErr, k.revocations.compare(ctx, d, rel))
+	if isRelated && !rel.Precedes {
+		rulesErr = errors.Join(rulesErr, k.revocations.add(ctx, d, rel))
 	}
 	if d.origin == otherNode {
 		return rulesErr
@@ -65,24 +58,24 @@ func (k *comparison) compare(ctx context.Context, d laterData) error {
 	case replacedData:
 		k.restore.noteUnread("some of its tokens and rules", rulesErr)
 		k.restore.repeatOldRules(ctx, k.restored, rel, k.now)
-		k.hasOtherMirror = rel.theirs.Cluster != rel.ours.Cluster
+		k.hasOtherMirror = rel.Theirs.Cluster != rel.Ours.Cluster
 	case laterBackup:
-		k.hasEndOfBucket = k.restore.report.Continuous != nil && rel.isComplete
+		k.hasEndOfBucket = k.restore.report.Continuous != nil && rel.IsComplete
 	}
 
 	// The node takes the rules of its bucket when it starts.
-	isLater := rel.continues || d.origin != earlierData && !rel.precedes
+	isLater := rel.Continues || d.origin != earlierData && !rel.Precedes
 	isRepeated := d.origin == replacedData && k.restore.report.Repeated != nil && !k.restore.goesBack()
 	if isLater && !isRepeated && d.origin != liveBucket {
-		k.restore.listUndoneRules(ctx, k.restored, d.Catalog)
+		k.restore.listUndoneRules(ctx, d, rel)
 	}
 
 	if k.restore.isDrill {
 		return rulesErr
 	}
-	err := cmp.Or(k.losses.compare(ctx, d, rel), rulesErr)
+	err := cmp.Or(k.losses.compare(ctx, d, rel), k.tokens.add(ctx, d, rel), rulesErr)
 	if d.origin == replacedData {
-		k.hasEndOfMirror = rel.continues && err == nil
+		k.hasEndOfMirror = rel.Continues && err == nil
 	}
 	if d.isDataDir() && isRelated && err == nil && !d.isDamaged {
 		dir := k.losses.dataDir(d.name)
@@ -92,23 +85,21 @@ func (k *comparison) compare(ctx context.Context, d laterData) error {
 }
 
 // relate returns as much of the relation as d allows. Its error says what is unreadable.
-func (k *comparison) relate(ctx context.Context, d laterData) (rel relation, err error) {
-	// Tokens are compared as of d's last change, because a clock that is ahead would let a revoked
-	// one pass as expired.
+func (k *comparison) relate(ctx context.Context, d laterData) (rel history.Found, err error) {
 	last, _ := d.LastAudit(ctx, catalog.AuditFilter{}) // if that is damaged, all tokens are compared
 	asOf := slices.MinFunc([]time.Time{last.Time, k.now}, time.Time.Compare)
 
-	if rel.ours, err = history.Read(ctx, k.restored.Reader, asOf); err != nil {
+	if rel.Ours, err = history.Read(ctx, k.restored.Reader, asOf); err != nil {
 		return rel, err
 	}
-	rel.theirs, err = history.Read(ctx, d.Reader, asOf)
+	rel.Theirs, err = history.Read(ctx, d.Reader, asOf)
 
-	if rel.theirs.Cluster == rel.ours.Cluster {
-		isAhead := rel.theirs.Index >= rel.ours.Index
-		rel.continues = isAhead && !hasLostChanges(ctx, d.Reader, k.restored.Reader)
-		rel.precedes = !isAhead && !hasLostChanges(ctx, k.restored.Reader, d.Reader)
+	if rel.Theirs.Cluster == rel.Ours.Cluster {
+		isAhead := rel.Theirs.Index >= rel.Ours.Index
+		rel.Continues = isAhead && !hasLostChanges(ctx, d.Reader, k.restored.Reader)
+		rel.Precedes = !isAhead && !hasLostChanges(ctx, k.restored.Reader, d.Reader)
 	}
-	rel.isComplete = rel.continues && err == nil && !d.isDamaged
+	rel.IsComplete = rel.Continues && err == nil && !d.isDamaged
 	return rel, err
 }
 

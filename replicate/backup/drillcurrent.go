@@ -183,6 +183,9 @@ type Rules struct {
 	Policy   int64 `json:"policy"` // the policy's version, or 0 if there is no policy
 }
 
+// latestPolicy is the version number that selects a catalog's current policy.
+const latestPolicy = 0
+
 // checkRules counts the backup's tokens and removals, and parses its policy. It returns an error if
 // any of them cannot be loaded, since a restored node would then refuse to serve versions.
 func (d *drill) checkRules(ctx context.Context, c *catalog.Reader) error {

@@ -10,7 +10,6 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"time"
 
 	"golang.org/x/mod/module"
 
@@ -73,24 +72,21 @@ type lossFinder struct {
 	lost     map[module.Version]LostVersion
 	untagged map[string][]string // by module path: the deleted tags of a module that has lost such a version
 	orphans  []catalog.OrphanedZip
-	tokens   tokenFinder
 	dirs     []*oldDir
 }
 
-func newLossFinder(ctx context.Context, c *checkedCatalog, now time.Time) (*lossFinder, error) {
-	pins, pinsErr := c.Pins(ctx)
-	state, stateErr := history.Read(ctx, c.Reader, now)
+func newLossFinder(ctx context.Context, c *checkedCatalog) (*lossFinder, error) {
+	pins, err := c.Pins(ctx)
 	f := &lossFinder{
 		restored: c,
 		pinned:   map[module.Version]catalog.Pin{},
 		lost:     map[module.Version]LostVersion{},
 		untagged: map[string][]string{},
-		tokens:   tokenFinder{restored: state, now: now, revoked: map[string]bool{}},
 	}
 	for _, pin := range pins {
 		f.pinned[pin.Module] = pin
 	}
-	return f, errors.Join(pinsErr, stateErr)
+	return f, err
 }
 
 // dataDir returns the findings about the data directory at path.
@@ -102,10 +98,9 @@ func (f *lossFinder) dataDir(path string) *oldDir {
 	return f.dirs[len(f.dirs)-1]
 }
 
-// keep adds the lost private versions and tokens to the report, and what remains of the versions to
-// the plan.
+// keep adds the lost private versions to the report, and what remains of them to the plan.
 func (f *lossFinder) keep(p *plan, report *RestoreReport) {
-	report.LostTokens, report.oldDirs = f.tokens.lost(*report), f.dirs
+	report.oldDirs = f.dirs
 
 	versions := slices.Collect(maps.Keys(f.lost))
 	module.Sort(versions)
@@ -126,12 +121,12 @@ func (f *lossFinder) keep(p *plan, report *RestoreReport) {
 }
 
 // compare adds all that d has, and that the restored catalog lacks.
-func (f *lossFinder) compare(ctx context.Context, d laterData, rel relation) error {
-	return cmp.Or(f.compareVersions(ctx, d, rel), f.tokens.compare(ctx, d, rel), f.findOrphans(ctx, d.Catalog))
+func (f *lossFinder) compare(ctx context.Context, d laterData, rel history.Found) error {
+	return cmp.Or(f.compareVersions(ctx, d, rel), f.findOrphans(ctx, d.Catalog))
 }
 
 // compareVersions adds the private versions of d, and those that an earlier restore has pinned there.
-func (f *lossFinder) compareVersions(ctx context.Context, d laterData, rel relation) (err error) {
+func (f *lossFinder) compareVersions(ctx context.Context, d laterData, rel history.Found) (err error) {
 	for m, readErr := range d.Manifests(ctx) {
 		if readErr == nil && m.Record.IsOwn() {
 			readErr = m.Validate() // a damaged row must not pin wrong hashes
@@ -153,7 +148,7 @@ func (f *lossFinder) compareVersions(ctx context.Context, d laterData, rel relat
 	return cmp.Or(err, pinsErr)
 }
 
-func (f *lossFinder) compareVersion(ctx context.Context, d laterData, rel relation, m artifact.Manifest) error {
+func (f *lossFinder) compareVersion(ctx context.Context, d laterData, rel history.Found, m artifact.Manifest) error {
 	if !m.Record.IsOwn() && !d.isDataDir() {
 		return nil
 	}
@@ -163,7 +158,7 @@ func (f *lossFinder) compareVersion(ctx context.Context, d laterData, rel relati
 	}
 
 	// Older data still has the zips that were removed or evicted since.
-	if isOlder := rel.precedes || d.isDataDir() && rel.ours.DescendsFrom(rel.theirs); isOlder && stored.Zip.IsZero() {
+	if isOlder := rel.Precedes || d.isDataDir() && rel.Ours.DescendsFrom(rel.Theirs); isOlder && stored.Zip.IsZero() {
 		dropped, _, err := f.restored.Retention().LastDrop(ctx, m.Module)
 		if err != nil {
 			return err

@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -24,54 +23,78 @@ type LostToken struct {
 	commands []string // create it again
 }
 
-// tokenFinder collects the tokens of later catalogs.
-type tokenFinder struct {
-	restored history.State
-	now      time.Time
-	valid    []catalog.Token // the CI and edge tokens that a later catalog accepts
-	revoked  map[string]bool // the hashes that a later catalog has revoked
+// LostPermissions names a CI or edge token that has gained permissions since the backup.
+type LostPermissions struct {
+	Name string `json:"name"`
+	// Read and Publish are all patterns that the token should have.
+	Read    []string `json:"read,omitempty"`
+	Publish []string `json:"publish,omitempty"`
 }
 
-// compare adds the tokens of d, unless it belongs to another mirror or precedes the backup.
-func (f *tokenFinder) compare(ctx context.Context, d laterData, rel relation) error {
+// tokenFinder collects the tokens of later catalogs.
+type tokenFinder struct {
+	rules *history.Restore
+	now   time.Time
+	valid map[string]catalog.Token // the CI and edge tokens that a later catalog accepts, by hash
+}
+
+// add adds the tokens of d, unless it belongs to another mirror or precedes the backup.
+func (f *tokenFinder) add(ctx context.Context, d laterData, rel history.Found) error {
 	// A catalog that is read from a bucket counts the bucket's last cluster among its ancestors.
-	isAncestor := rel.ours.DescendsFrom(rel.theirs) && d.origin != laterBackup
-	if !rel.theirs.IsRelated(rel.ours) || isAncestor || rel.precedes {
+	isAncestor := rel.Ours.DescendsFrom(rel.Theirs) && d.origin != laterBackup
+	if !rel.Theirs.IsRelated(rel.Ours) || isAncestor || rel.Precedes {
 		return nil
 	}
 
-	maps.Copy(f.revoked, rel.theirs.Revoked)
+	f.rules.GiveUp(rel.Theirs)
 	return d.EachToken(ctx, func(t catalog.Token) {
-		if t.Kind == catalog.CI && !t.Expired(f.now) {
-			f.valid = append(f.valid, t)
+		hash := history.HashText(t.Hash)
+		if _, isKnown := f.valid[hash]; !isKnown && t.Kind == catalog.CI && !t.Expired(f.now) {
+			f.valid[hash] = t
 		}
 	})
 }
 
-// lost returns the collected tokens that the restored cluster refuses, sorted by name.
-func (f *tokenFinder) lost(r RestoreReport) (lost []LostToken) {
-	isTaken := map[string]bool{}
-	for _, t := range f.restored.Tokens {
-		isTaken[t.ID] = true
+// keep adds the lost tokens and permissions to the report, sorted by name.
+func (f *tokenFinder) keep(report *RestoreReport) {
+	tokens, widened := f.rules.Lost()
+	for _, t := range widened {
+		report.LostPermissions = append(report.LostPermissions, LostPermissions{t.Name, t.Read, t.Publish})
 	}
 
-	for _, t := range f.valid {
-		hash := history.HashText(t.Hash)
-		_, isRestored := f.restored.Tokens[hash]
-		stillWorks := isRestored && !r.keepsRevoked(t)
-		if stillWorks || f.revoked[hash] || f.restored.Revoked[hash] {
+	var all []LostToken
+	for _, lost := range tokens {
+		t, isValid := f.valid[lost.Hash]
+		if !isValid { // it has expired since
 			continue
 		}
 
 		var commands []string
-		if isTaken[t.ID()] && !r.keepsRevoked(t) { // the backup has an earlier secret
+		if lost.NameIsTaken {
 			commands = append(commands, "modmirror token revoke "+t.Name)
 		}
-		lost = append(lost, LostToken{Name: t.Name, Edge: t.Edge, Rights: t.Rights(), commands: append(commands, TokenAddCommand(t))})
+		commands = append(commands, TokenAddCommand(t))
+		all = append(all, LostToken{Name: t.Name, Edge: t.Edge, Rights: t.Rights(), commands: commands})
 	}
 
-	slices.SortStableFunc(lost, func(a, b LostToken) int { return cmp.Compare(a.Name, b.Name) })
-	return slices.CompactFunc(lost, func(a, b LostToken) bool { return a.Name == b.Name })
+	slices.SortStableFunc(all, func(a, b LostToken) int { return cmp.Compare(a.Name, b.Name) })
+	report.LostTokens = slices.CompactFunc(all, func(a, b LostToken) bool { return a.Name == b.Name })
+}
+
+// command returns the command that gives the token its permissions again.
+func (p LostPermissions) command() string {
+	words := append([]string{"modmirror", "token", "edit", p.Name}, patternFlags(p.Read, p.Publish)...)
+	return printable.Text(printable.Shell(words...))
+}
+
+func patternFlags(read, publish []string) (words []string) {
+	if len(read) > 0 {
+		words = append(words, "--read", strings.Join(read, ","))
+	}
+	if len(publish) > 0 {
+		words = append(words, "--publish", strings.Join(publish, ","))
+	}
+	return words
 }
 
 // TokenAddCommand returns the command that creates a token with the name, permissions and expiry of t.
@@ -83,12 +106,7 @@ func TokenAddCommand(t catalog.Token) string {
 	if t.Admin {
 		words = append(words, "--admin")
 	}
-	if len(t.Read) > 0 {
-		words = append(words, "--read", strings.Join(t.Read, ","))
-	}
-	if len(t.Publish) > 0 {
-		words = append(words, "--publish", strings.Join(t.Publish, ","))
-	}
+	words = append(words, patternFlags(t.Read, t.Publish)...)
 
 	expires := "never"
 	if !t.Expires.IsZero() {
@@ -105,5 +123,9 @@ func (r RestoreReport) printLostTokens(w io.Writer) {
 		}
 		fmt.Fprintf(w, "! lost %s token, which was made or changed after the backup, and now gets 401: %s\n",
 			kind, printable.Line(t.Name))
+	}
+	for _, p := range r.LostPermissions {
+		fmt.Fprintf(w, "! lost permissions, which token edit added after the backup: token %s\n",
+			printable.Line(p.Name))
 	}
 }

@@ -8,6 +8,7 @@ import (
 
 	"modmirror/mirror/artifact/modfacts"
 	"modmirror/replicate/catalog"
+	"modmirror/replicate/history"
 )
 
 // A restore first compares the backup with all later data within reach, and changes nothing. The
@@ -34,17 +35,23 @@ func (r *restore) makePlan(ctx context.Context, src restoreSource, work string, 
 		p.unconfirmed = rep.erasedSeqs
 	}
 
-	revocations, revocationsErr := newRevocationFinder(ctx, c, p.now)
-	losses, lossesErr := newLossFinder(ctx, c, p.now)
-	if err := errors.Join(revocationsErr, lossesErr, r.listOldNodes(ctx, c)); err != nil {
+	backup, backupErr := history.Read(ctx, c.Reader, p.now)
+	losses, lossesErr := newLossFinder(ctx, c)
+	if err := errors.Join(backupErr, lossesErr, r.listOldNodes(ctx, c)); err != nil {
 		return p, err
 	}
 
-	k := &comparison{restore: r, restored: c, work: work, now: p.now, revocations: revocations, losses: losses}
+	rules := history.NewRestore(backup)
+	k := &comparison{
+		restore: r, restored: c, work: work, now: p.now, losses: losses,
+		revocations: &revocationFinder{rules: rules},
+		tokens:      &tokenFinder{rules: rules, now: p.now, valid: map[string]catalog.Token{}},
+	}
 	k.compareAll(ctx, src)
 	r.report.LostUnknown, r.report.hasUnknownChanges = k.unread, !k.knowsAllChanges()
 
-	revocations.keep(&p, &r.report)
+	k.revocations.keep(&p, &r.report)
+	k.tokens.keep(&r.report)
 	if rep := r.report.Repeated; rep != nil {
 		p.commands, p.policyTime = append(p.commands, rep.commands...), rep.Rules.Policy.Time
 	}

@@ -74,6 +74,24 @@ func TestRestoreNamesLaterTokens(t *testing.T) {
 	})
 }
 
+func TestRestoreNamesLaterPermissions(t *testing.T) {
+	v := newVault(t)
+	v.addToken("kept")
+	v.addToken("widened")
+	o := v.s.restoreOptions(v.s.backupTo("backup"), v.s.dir)
+	o.Replace = true
+
+	edit := catalog.EditCommand{
+		Name: "widened", Read: []string{"corp.example.com", "lib.example.com"}, Publish: []string{"sdk.example.com"},
+		At: time.Now(), By: "root",
+	}
+	withNode(t, v.s.dir, func(n *replicate.Node) { must(t, n.Proposer.Repeat(t.Context(), []catalog.Command{edit})) })
+
+	rep := v.says(o, "! lost permissions", "-token edit kept", "-token revoked",
+		"modmirror token edit widened --read corp.example.com,lib.example.com --publish sdk.example.com\n")
+	wantLostTokens(t, rep)
+}
+
 func TestRestoreRemembersLaterZipsInTheBucket(t *testing.T) {
 	withContinuous(t, func(t *testing.T, v vault) {
 		v.s.addPrivate()

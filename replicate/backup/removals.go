@@ -8,15 +8,12 @@ import (
 	"slices"
 
 	"modmirror/mirror/artifact"
-	"modmirror/replicate"
+	"modmirror/replicate/history"
 )
 
-// latestPolicy is the version number that selects a catalog's current policy.
-const latestPolicy = 0
-
-// listUndoneRules adds to r.report the removals, malware blocks and policy of a later catalog that
-// the backup's catalog c lacks, and that the restore does not repeat.
-func (r *restore) listUndoneRules(ctx context.Context, c *checkedCatalog, later *replicate.Catalog) {
+// listUndoneRules adds to r.report the removals, malware blocks and policy of d that the backup lacks,
+// and that the restore does not repeat.
+func (r *restore) listUndoneRules(ctx context.Context, d laterData, rel history.Found) {
 	report, kept := &r.report, cmp.Or(r.report.Repeated, &Repeated{})
 	addOnce := func(list *[]string, version string) {
 		if !slices.Contains(*list, version) {
@@ -24,27 +21,25 @@ func (r *restore) listUndoneRules(ctx context.Context, c *checkedCatalog, later 
 		}
 	}
 
-	restored, _ := c.Policies().Policy(ctx, latestPolicy) // cannot fail, since all rows of c have been verified
-	last, _ := later.Policies().Policy(ctx, latestPolicy)
-	if hasNewerPolicy := kept.Policy > 0 || report.Policy > 0; last.Text != restored.Text && !hasNewerPolicy {
-		report.Policy = last.Version
+	restored := rel.Ours
+	restored.Removals = slices.Concat(restored.Removals, kept.Rules.Removals)
+	restored.Blocks = slices.Concat(restored.Blocks, kept.Rules.Blocks)
+	lacks := history.Lacks(restored, rel.Theirs)
+
+	// The policy of a replaced mirror goes out of force even if it is the older one.
+	if kept.Policy == 0 {
+		report.Policy = cmp.Or(report.Policy, lacks.OtherPolicy)
+	}
+	for _, version := range lacks.Removed {
+		addOnce(&report.Allowed, version)
 	}
 
-	all, _ := later.Retention().Removals(ctx)
-	for _, removal := range all {
-		version := removal.Module.String()
-		if c.Retention().CheckRemoved(ctx, removal.Module) == nil && !report.keepsRemoved(version) {
-			addOnce(&report.Allowed, version)
-		}
-	}
-
-	restoredBlocks, _ := c.Blocks().All(ctx)
-	inForce := slices.Concat(restoredBlocks, kept.Rules.Blocks)
-	blocks, _ := later.Blocks().All(ctx)
-	for _, b := range blocks {
-		isInForce := slices.ContainsFunc(inForce, func(k artifact.Block) bool { return k.Module == b.Module })
-		if block := artifact.BlockOfRow(b); block.Stored && !isInForce {
-			addOnce(&report.Unblocked, block.Module.String())
+	// A version that was never stored is blocked again by its next request.
+	blocks, _ := d.Blocks().All(ctx) // the damage was reported when rel was read
+	for _, row := range blocks {
+		block := artifact.BlockOfRow(row)
+		if version := block.Module.String(); block.Stored && slices.Contains(lacks.Blocked, version) {
+			addOnce(&report.Unblocked, version)
 		}
 	}
 }

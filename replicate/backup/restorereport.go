@@ -31,6 +31,8 @@ type RestoreReport struct {
 	LostUntagged []string `json:"lostUntagged,omitempty"`
 	// LostTokens lists the tokens that only later data has, as far as that could be read.
 	LostTokens []LostToken `json:"lostTokens,omitempty"`
+	// LostPermissions is like LostTokens, for the permissions that were added to a restored token.
+	LostPermissions []LostPermissions `json:"lostPermissions,omitempty"`
 	// Older describes the tree heads that the restore rolled back.
 	Older []string `json:"older,omitempty"`
 	// Tokens lists the tokens that the restore makes valid again, so that the operator can review

@@ -42,10 +42,16 @@ func (f Facts) cause(s Sighting, r Rival) string {
 		return text
 	case r.Incomplete && (s.Prefix.Unreadable || !s.cameFirst(f.Self)):
 		return text + "; its revocations cannot all be read, so tokens that it has revoked may work here"
-	case r.Theirs.Policy > 0:
-		return text + "; this cluster enforces its revocations and removals, but not its policy"
 	}
-	return text + "; this cluster enforces its revocations and removals"
+
+	text += "; this cluster enforces its revocations and removals"
+	if r.Theirs.Policy > 0 {
+		text += ", but not its policy"
+	}
+	if r.Theirs.SigningKey {
+		text += ", and still signs with the older key"
+	}
+	return text
 }
 
 // remedy names both choices, beginning with the one that loses least.

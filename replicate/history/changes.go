@@ -2,8 +2,6 @@ package history
 
 import (
 	"cmp"
-	"crypto/sha256"
-	"encoding/hex"
 	"slices"
 	"strings"
 	"time"
@@ -24,25 +22,46 @@ type Changes struct {
 	Tokens  []string `json:"tokens,omitempty"`  // new CI tokens
 	Uploads []string `json:"uploads,omitempty"` // uploads that the other lacks, or has with other content
 
-	Rules Restrictions `json:"-"` // the data behind Revoked, Removed, Blocked and Policy
+	Widened    []string `json:"widened,omitempty"`    // CI tokens with more permissions
+	SigningKey bool     `json:"signingKey,omitempty"` // a later key signs for sites
+
+	Rules  Restrictions `json:"-"` // the data behind Revoked, Removed, Blocked, Policy and SigningKey
+	Grants Grants       `json:"-"` // the data behind Tokens and Widened
+	// OtherPolicy is the version of the policy if it has another text, even if it is not newer.
+	OtherPolicy int64 `json:"-"`
 }
 
-// Restrictions are the changes that can refuse a request.
+// Restrictions are the changes that can refuse a request or a signature.
 type Restrictions struct {
 	Tokens   []Token // revoked, rotated, or with fewer permissions
 	Removals []artifact.Removal
 	Blocks   []artifact.Block
 	Policy   artifact.Policy // zero unless it is newer
+	Key      *KeyChange      // nil unless it is later
 }
 
-// Count returns the number of restrictions. A policy counts as one.
+// Grants are the changes that allow more. They are only named, and never repeated.
+type Grants struct {
+	Tokens  []Token // new CI tokens
+	Widened []Token // each with the permissions of both histories
+}
+
+// Count returns the number of restrictions. A policy counts as one, and so does a replaced key.
 func (r Restrictions) Count() int {
-	return len(r.Tokens) + len(r.Removals) + len(r.Blocks) + int(min(r.Policy.Version, 1))
+	n := len(r.Tokens) + len(r.Removals) + len(r.Blocks) + int(min(r.Policy.Version, 1))
+	if r.Key != nil && r.Key.Old.Verifier != "" {
+		n++
+	}
+	return n
 }
 
-// Lacks returns the changes that theirs has and ours lacks.
+// Lacks returns the changes that theirs has and ours lacks. It has every rule for "newer" and
+// "revoked", so a restore, a start from a snapshot and a second history all get the same result.
 func Lacks(ours, theirs State) (c Changes) {
-	c.addTokens(ours, theirs)
+	c.addRevocations(ours, theirs)
+	c.addGrants(ours, theirs)
+	c.addKey(ours, theirs)
+	c.addPolicy(ours.Policy, theirs.Policy)
 	c.addVersionRules(ours, theirs)
 
 	for version, sum := range theirs.Uploads {
@@ -52,66 +71,6 @@ func Lacks(ours, theirs State) (c Changes) {
 	}
 	slices.Sort(c.Uploads)
 	return c
-}
-
-func (c *Changes) addTokens(ours, theirs State) {
-	isEnded := map[string]bool{} // by id
-	for hash, t := range ours.Tokens {
-		_, isValid := theirs.Tokens[hash]
-		isEnded[t.ID] = isValid && isCurtailed(hash, ours, theirs) || !isValid && theirs.Revoked[hash]
-	}
-
-	for hash, t := range ours.Tokens {
-		// A token that was made here from an ended one is unknown there.
-		_, isValid := theirs.Tokens[hash]
-		if isEnded[t.ID] || isEnded[t.Parent] && !isValid {
-			c.Rules.Tokens = append(c.Rules.Tokens, t)
-			c.Revoked = append(c.Revoked, cmp.Or(t.Name, t.Owner))
-		}
-	}
-
-	for hash, t := range theirs.Tokens {
-		if _, has := ours.Tokens[hash]; !has && !ours.Revoked[hash] && t.Kind == catalog.CI {
-			c.Tokens = append(c.Tokens, t.Name)
-		}
-	}
-
-	slices.SortFunc(c.Rules.Tokens, func(a, b Token) int { return strings.Compare(a.Hash, b.Hash) })
-	slices.Sort(c.Revoked)
-	slices.Sort(c.Tokens)
-}
-
-// isCurtailed reports whether the other history has rotated a token or reduced its permissions. Such
-// a change is not copied, but counts as a revocation.
-func isCurtailed(hash string, ours, theirs State) bool {
-	our, their := ours.Tokens[hash], theirs.Tokens[hash]
-	isRotated := our.Kind == catalog.CI && their.Kind == catalog.Rotated
-	if isRotated || our.Admin && !their.Admin {
-		return true
-	}
-
-	// A person's token never gains a pattern. Any other may have gained it here.
-	isPersons := catalog.Token{Owner: our.Owner}.Person() != ""
-	return slices.ContainsFunc(catalog.Grants(our.Read, our.Publish), func(g catalog.Grant) bool {
-		return !their.covers(g) && (isPersons || hasWithdrawn(hash, g, ours, theirs))
-	})
-}
-
-func (t Token) covers(g catalog.Grant) bool {
-	if g.Publishes {
-		return catalog.Covers(t.Publish, []string{g.Pattern})
-	}
-	return catalog.Covers(t.Read, []string{g.Pattern})
-}
-
-// hasWithdrawn reports whether theirs has withdrawn a grant from a token more often than ours.
-func hasWithdrawn(hash string, g catalog.Grant, ours, theirs State) bool {
-	var secretHash [sha256.Size]byte
-	decoded, _ := hex.DecodeString(hash) // it is a result of HashText
-	copy(secretHash[:], decoded)
-
-	next := g.NextWithdrawal(secretHash, func(h [sha256.Size]byte) bool { return ours.Revoked[HashText(h)] })
-	return theirs.Revoked[HashText(next)]
 }
 
 func (c *Changes) addVersionRules(ours, theirs State) {
@@ -135,9 +94,18 @@ func (c *Changes) addVersionRules(ours, theirs State) {
 			c.Blocked = append(c.Blocked, artifact.BlockOfRow(b).Module.String())
 		}
 	}
+}
 
-	if theirs.Policy.Text != ours.Policy.Text && theirs.Policy.Time.After(ours.Policy.Time) {
-		c.Rules.Policy, c.Policy = theirs.Policy, theirs.Policy.Version
+// addPolicy orders two policies by the catalog's time, which never goes back within one history. That
+// time stands still after a leader's clock was ahead, and the version then decides.
+func (c *Changes) addPolicy(ours, theirs artifact.Policy) {
+	if theirs.Text == ours.Text {
+		return
+	}
+
+	c.OtherPolicy = theirs.Version
+	if cmp.Or(theirs.Time.Compare(ours.Time), cmp.Compare(theirs.Version, ours.Version)) > 0 {
+		c.Rules.Policy, c.Policy = theirs, theirs.Version
 	}
 }
 
@@ -157,9 +125,13 @@ func (c Changes) Summary(versions int) string {
 	if c.Policy > 0 {
 		parts = append(parts, "a newer policy")
 	}
+	if c.SigningKey {
+		parts = append(parts, "a newer signing key")
+	}
 	count(len(c.Uploads), "upload")
 	count(versions-len(c.Uploads), "version")
 	count(len(c.Tokens), "new token")
+	count(len(c.Widened), "edited token")
 	return strings.Join(parts, ", ")
 }
 

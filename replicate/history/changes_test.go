@@ -175,3 +175,51 @@ func TestPartitionedNodePrefersItsClusterToADrill(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyAnAddedPatternIsALostPermission(t *testing.T) {
+	for _, tt := range []struct{ name, ours, theirs, want string }{
+		{"added there", "a.b", "a.b a.b,c.d", "a.b,c.d"},
+		{"widened there", "a.b/x", "a.b/x a.b", "a.b"},
+		{"added on both sides", "a.b a.b,c.d", "a.b a.b,e.f", "a.b,c.d,e.f"},
+		{"withdrawn here", "a.b,c.d a.b", "a.b,c.d", ""},
+		{"withdrawn and granted again there", "a.b,c.d a.b", "a.b,c.d a.b a.b,c.d", "a.b,c.d"},
+		{"replaced there, which revokes the token", "a.b", "a.b c.d", ""},
+	} {
+		var got []string
+		for _, token := range Lacks(stateAfterEdits(t, tt.ours), stateAfterEdits(t, tt.theirs)).Grants.Widened {
+			got = append(got, token.Read...)
+		}
+		if strings.Join(got, ",") != tt.want {
+			t.Errorf("a pattern that is %s: the token should read %q, want %q", tt.name, got, tt.want)
+		}
+	}
+}
+
+func TestRestoreNamesNoPermissionThatAnyCatalogHasWithdrawn(t *testing.T) {
+	r := NewRestore(stateAfterEdits(t, "a.b"))
+	r.GiveUp(stateAfterEdits(t, "a.b a.b,c.d"))
+	r.GiveUp(stateAfterEdits(t, "a.b a.b,c.d a.b"))
+	if _, widened := r.Lost(); len(widened) > 0 {
+		t.Errorf("Lost() = %+v, want no permission", widened)
+	}
+}
+
+func TestWhichPolicyIsNewer(t *testing.T) {
+	now := time.Date(2026, 3, 4, 0, 0, 0, 0, time.UTC)
+	ours := artifact.Policy{Version: 2, Time: now, Text: "ours"}
+	for _, tt := range []struct {
+		name   string
+		theirs artifact.Policy
+		want   bool
+	}{
+		{"a later time", artifact.Policy{Version: 1, Time: now.Add(time.Second), Text: "theirs"}, true},
+		{"an earlier time", artifact.Policy{Version: 3, Time: now.Add(-time.Second), Text: "theirs"}, false},
+		{"the same time and a higher version", artifact.Policy{Version: 3, Time: now, Text: "theirs"}, true},
+		{"the same time and a lower version", artifact.Policy{Version: 1, Time: now, Text: "theirs"}, false},
+		{"the same text", artifact.Policy{Version: 3, Time: now.Add(time.Second), Text: "ours"}, false},
+	} {
+		if got := Lacks(State{Policy: ours}, State{Policy: tt.theirs}).Policy; got > 0 != tt.want {
+			t.Errorf("a policy with %s: Policy = %d, want it to be newer: %v", tt.name, got, tt.want)
+		}
+	}
+}

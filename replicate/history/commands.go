@@ -7,7 +7,8 @@ import (
 )
 
 // Commands returns the commands that put r into force in a catalog whose policy has the given
-// version. The audit log names by as the actor of the revocations.
+// version. The audit log names by as the actor of the revocations. The key needs its secret, and so
+// has [KeyChange.Commands].
 func (r Restrictions) Commands(by string, now time.Time, policyVersion int64) (all []catalog.Command) {
 	for _, t := range r.Tokens {
 		if t.Owner == "" {

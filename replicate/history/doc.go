@@ -8,6 +8,10 @@
 // Those packages only report each [Event]. [Next] folds the events into [Facts], and [Decide] turns
 // these into a [Verdict]. Both are pure functions, and read neither a clock nor the audit log.
 //
+// [Lacks] alone decides which tokens, permissions, keys, removals, blocks and policies of two catalogs
+// are the newer ones. Its callers only commit a change or name it. A restore may find several
+// catalogs, and combines them in a [Restore].
+//
 // # Promises
 //
 //   - A node with a quorum serves and commits, whatever it sees. A node without one is outdated if
@@ -15,7 +19,8 @@
 //   - An upload of a second history is not denied, and gets no other content.
 //   - A node refuses what a second history has revoked, removed or blocked. It does not commit
 //     these restrictions, so they end with the operator's decision against that history.
-//   - A cluster that started from older data than its bucket has commits the bucket's restrictions.
+//   - A cluster that started from older data than its bucket has commits the bucket's restrictions,
+//     and its signing key if that is the later one. A key is never taken from a peer.
 //   - A copy or an old image of a cluster that knows of its original does not sign as that cluster.
 //   - The first choice in a remedy is the one that loses least. Uploads count most. A cluster with a
 //     quorum names itself first, unless the other has uploads or the bucket. A node without a quorum

@@ -2,7 +2,6 @@ package history
 
 import (
 	"cmp"
-	"maps"
 	"reflect"
 	"slices"
 	"strings"
@@ -81,6 +80,9 @@ func (all *Sightings) addPeer(s Sighting) {
 		}
 		return
 	}
+
+	// A member of release 0.13.0 passes a state on without its key.
+	s.Key = cmp.Or(s.Key, all.Peers[i].Key)
 
 	// A new index alone is no change, so that a busy cluster causes no writes here.
 	known, sameIndex := &all.Peers[i], s.State
@@ -178,13 +180,7 @@ func (s Sighting) Changes(self State) Changes {
 // changesSince is like [Sighting.Changes], for a state that is known to be from the past of s. A
 // missing token then counts as revoked.
 func (s Sighting) changesSince(past State) Changes {
-	theirs := s.State
-	theirs.Revoked = map[string]bool{}
-	maps.Copy(theirs.Revoked, s.Revoked)
-	for _, hash := range s.Prefix.Missing {
-		theirs.Revoked[hash] = true
-	}
-	return s.changesFrom(past, theirs)
+	return s.changesFrom(past, s.afterHaving(s.Prefix.Missing))
 }
 
 func (s Sighting) changesFrom(self, theirs State) Changes {

@@ -34,6 +34,8 @@ type State struct {
 	Blocks   []artifact.Block   `json:"blocks,omitempty"`
 	Policy   artifact.Policy    `json:"policy,omitzero"`
 	Uploads  map[string]string  `json:"uploads,omitempty"` // the sum of each zip, by path@version
+
+	Key *Key `json:"key,omitempty"` // nil if it is unreadable, or if release 0.13.0 has sent the state
 }
 
 // Token holds the fields of a [catalog.Token] that a comparison needs.
@@ -53,6 +55,7 @@ type Token struct {
 func HashText(hash [sha256.Size]byte) string { return hex.EncodeToString(hash[:]) }
 
 // Read returns the state of the history in a catalog, without the tokens that have expired by now.
+// After an error, the state has the readable parts.
 func Read(ctx context.Context, c *catalog.Reader, now time.Time) (State, error) {
 	point, err := c.Point(ctx)
 	if err != nil {
@@ -67,8 +70,20 @@ func Read(ctx context.Context, c *catalog.Reader, now time.Time) (State, error) 
 
 	rules, _, rulesErr := c.Sites().Decisions(ctx)
 	s.Removals, s.Blocks, s.Policy = rules.Removals, rules.Blocks, rules.Policy
+	if rulesErr != nil {
+		s.dropDamagedRules()
+	}
+
+	// A damaged key must not hide the revocations. The catalog reports its own damage.
+	s.Key, _ = ReadKey(ctx, c)
 
 	return s, errors.Join(ancestorsErr, rejectedErr, uploadsErr, rulesErr, s.readTokens(ctx, c, now))
+}
+
+// dropDamagedRules deletes the empty values that stand for damaged rows.
+func (s *State) dropDamagedRules() {
+	s.Removals = slices.DeleteFunc(s.Removals, func(r artifact.Removal) bool { return r.Module.Path == "" })
+	s.Blocks = slices.DeleteFunc(s.Blocks, func(b artifact.Block) bool { return b.Module.Path == "" })
 }
 
 func (s *State) readTokens(ctx context.Context, c *catalog.Reader, now time.Time) error {

@@ -90,7 +90,16 @@ func (c *Centre) ReplaceKey(ctx context.Context, by string) (verifier string, er
 	if err != nil {
 		return "", err
 	}
-	return c.makeKey(ctx, old.Verifier, by)
+
+	if verifier, err = c.makeKey(ctx, old.Verifier, by); err != nil {
+		return "", err
+	}
+	if old.Verifier != "" {
+		// The key is replaced even if this fails. Copies of the catalog then order the keys by their times.
+		retire := catalog.RetireKeyCommand(old.Verifier, c.config.Replica.Now(), by)
+		_ = c.config.Replica.Proposer.AuditWith(ctx, retire.Audit, retire.Facts)
+	}
+	return verifier, nil
 }
 
 // ensureKey returns the signing key and the catalog position at which it was read. If the cluster

@@ -102,3 +102,17 @@ func TestSigning(t *testing.T) {
 		}
 	})
 }
+
+func TestReplacedKeyIsRetired(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		centre := newNode(t)
+		stolen, err := centre.Key(t.Context())
+		must(t, err)
+		_, err = centre.ReplaceKey(t.Context(), "root")
+		must(t, err)
+
+		if got, err := centre.replica.Sites.RetiredKeys(t.Context()); len(got) != 1 || got[0] != stolen {
+			t.Errorf("RetiredKeys() = %q, %v, want %s", got, err, stolen)
+		}
+	})
+}

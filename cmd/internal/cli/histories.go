@@ -104,6 +104,10 @@ func printUndone(w io.Writer, c history.Changes) {
 	if c.Policy > 0 {
 		list("policy", fmt.Sprint(c.Policy))
 	}
+	if c.SigningKey {
+		list("the change of", "the signing key for sites")
+	}
 	list("the creation of the token", c.Tokens...)
+	list("the added permissions of the token", c.Widened...)
 	list("the upload of", c.Uploads...)
 }

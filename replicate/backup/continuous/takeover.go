@@ -15,7 +15,7 @@ import (
 // cluster B is restored from an older backup of cluster A, and starts with A's bucket:
 //
 //  1. B compares its catalog with the one in the bucket. It commits the restrictions that it lacks:
-//     revocations, removals, blocks and the policy.
+//     revocations, removals, blocks, the policy and the signing key.
 //  2. B writes a claim, and waits for ClaimWait. If A still runs, it refuses the claim.
 //  3. If there is no refusal, and B lacks no versions or tokens, B appends to the chain.
 //
