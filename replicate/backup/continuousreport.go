@@ -80,7 +80,8 @@ func (r *ContinuousReport) printMoment(w io.Writer, p catalog.Point, hasOldData 
 	fmt.Fprintln(w, ", its last restore point, with revocations, removals and policy")
 	if !hasOldData {
 		fmt.Fprintln(w,
-			"if the cluster kept running without its bucket, make its later revocations, removals and policy changes again")
+			"if the cluster kept running without its bucket, make its later revocations, removals and policy changes again,\n"+
+				"  and replace the signing key for sites if it did so")
 	}
 }
 

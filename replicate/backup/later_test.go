@@ -128,6 +128,14 @@ func TestRestoreKeepsRevocationsOfGenerationWithoutManifest(t *testing.T) {
 	v.wantWithdrawn(v.options(), key)
 }
 
+func TestRestoreWithoutLaterDataNamesWhatToRepeat(t *testing.T) {
+	v := newVault(t)
+	v.says(v.s.restoreOptions(v.s.backupTo("without a key"), t.TempDir()), "blocks --recheck MODULE", "-signing-key")
+
+	v.addSecrets()
+	v.says(v.s.restoreOptions(v.s.backupTo("with a key"), t.TempDir()), "modmirror signing-key --replace")
+}
+
 func TestRestoreKeepsRevocationsOfTheBucket(t *testing.T) {
 	withContinuous(t, func(t *testing.T, v vault) {
 		v.addSecrets()

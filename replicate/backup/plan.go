@@ -41,6 +41,8 @@ func (r *restore) makePlan(ctx context.Context, src restoreSource, work string, 
 		return p, err
 	}
 
+	r.report.hasSigningKey = backup.Key != nil && backup.Key.Verifier != ""
+
 	rules := history.NewRestore(backup)
 	k := &comparison{
 		restore: r, restored: c, work: work, now: p.now, losses: losses,

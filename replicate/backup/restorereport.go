@@ -76,6 +76,7 @@ type RestoreReport struct {
 	backupDir         string    // the absolute path of the backup, if it is an unencrypted directory
 	hadPeers          bool      // the old cluster is known to have had several nodes
 	hasUnknownChanges bool      // later revocations, removals or policies may be missing from the report
+	hasSigningKey     bool      // the backup has a key for sites
 	wentBack          bool      // the operator has chosen an earlier state
 	isEncrypted       bool      // reading the backup needs --identity
 	oldDirs           []*oldDir // the readable data directories that restores have moved aside, the newest first
