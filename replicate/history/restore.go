@@ -35,13 +35,10 @@ func NewRestore(backup State) *Restore {
 	return &Restore{backup: backup, key: backup.Key, revoked: map[string]Token{}}
 }
 
-// Withdraw takes the revocations and the key of a catalog. It reports whether that has ended further
-// tokens, and whether the catalog has the latest key so far.
+// Withdraw takes the revocations and the key of a catalog of the same mirror, which must not precede
+// the backup. It reports whether that has ended further tokens, and whether the catalog has the latest
+// key so far.
 func (r *Restore) Withdraw(f Found) (endsTokens, hasKey bool) {
-	if !f.Theirs.IsRelated(f.Ours) || f.Precedes {
-		return false, false
-	}
-
 	ours, theirs := f.Ours, f.Theirs
 	ours.Key = r.key
 	if f.IsComplete {
