@@ -36,6 +36,7 @@
 //
 // Without [Options.Replace], Install overwrites no setting and no secret, except those of an unedited
 // modmirror.yaml from the system package. Even with it, the machine keeps its own settings, its
-// cluster token, its signing keys, and a certificate that expires later. If the node refuses the
-// new files, the old ones are put back.
+// cluster token, its signing keys, and a newer certificate that another program has put there. If
+// the node refuses the new files, the old ones are put back. Install names each file that it
+// replaces, and warns if a secret goes back to a version that the machine had before.
 package setup

@@ -159,6 +159,8 @@ func (m *Machine) setOwner(file, name string) error {
 	switch {
 	case name == config.TokenName: // systemd reads the token and passes it to the service
 		gid, mode = os.Getegid(), 0o600
+	case name == recordName:
+		gid, mode = os.Getegid(), 0o600
 	case isUnit(name):
 		gid, mode = os.Getegid(), 0o644
 	case name == keyDir:

@@ -125,11 +125,11 @@ func TestInstallThreeMachines(t *testing.T) {
 		}
 		files := tree(t, m.Etc)
 		c := must(parseSettings(settingsName, files[settingsName])).Cluster
-		if c.NodeName != m.host[:1] || c.Advertise != m.host+":3001" || len(files) != 6 {
+		if c.NodeName != m.host[:1] || c.Advertise != m.host+":3001" || len(files) != 7 {
 			t.Errorf("%s has %d files, and the settings %+v", m.host, len(files), c)
 		}
 		for name, want := range map[string]fs.FileMode{settingsName: 0o640, "tls.crt": 0o640, "tls.key": 0o640,
-			"git-token": 0o640, "cluster-token": 0o600, keyDir: 0o700, keyName: 0o600} {
+			"git-token": 0o640, "cluster-token": 0o600, recordName: 0o600, keyDir: 0o700, keyName: 0o600} {
 			if got := must(os.Stat(filepath.Join(m.Etc, name))).Mode().Perm(); got != want {
 				t.Errorf("%s of %s has the mode %v, want %v", name, m.host, got, want)
 			}

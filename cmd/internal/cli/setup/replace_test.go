@@ -2,17 +2,12 @@ package setup
 
 import (
 	"context"
-	"crypto/ed25519"
-	"crypto/rand"
-	"crypto/x509"
-	"encoding/pem"
 	"errors"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"modmirror/cmd/internal/api"
 )
@@ -40,18 +35,6 @@ func replaceIn(t *testing.T, file, old, text string) {
 
 func (m *fakeMachine) settings() settings {
 	return must(parseSettings(settingsName, tree(m.t, m.Etc)[settingsName]))
-}
-
-// writeKeyPair writes a new tls.key to dir, and its tls.crt, which is valid for some days.
-func writeKeyPair(t *testing.T, dir string, days int) {
-	public, key, _ := ed25519.GenerateKey(nil)
-	c := &x509.Certificate{NotAfter: time.Now().AddDate(0, 0, days)}
-	for name, block := range map[string]*pem.Block{
-		"tls.crt": {Type: "CERTIFICATE", Bytes: must(x509.CreateCertificate(rand.Reader, c, c, public, key))},
-		"tls.key": {Type: "PRIVATE KEY", Bytes: must(x509.MarshalPKCS8PrivateKey(key))},
-	} {
-		write(t, filepath.Join(dir, name), string(pem.EncodeToMemory(block)))
-	}
 }
 
 func TestReplaceAppliesTheDirectoryOnce(t *testing.T) {
@@ -182,39 +165,13 @@ func TestReplaceValidatesWhatNeedsARestart(t *testing.T) {
 	}
 
 	dir := copyOf(t, original)
-	writeKeyPair(t, dir, 90)
+	writeKeyPair(t, dir, validity{from: 0, to: 90})
 	write(t, filepath.Join(dir, "tls.key"), tree(t, original)["tls.key"])
 	a.refuses(dir, "not a matching certificate and key")
 
 	if len(a.reloads) > 0 {
 		t.Errorf("the node has reloaded %q, want nothing", a.reloads)
 	}
-}
-
-func TestCertificateIsReplacedOnlyByALaterOne(t *testing.T) {
-	t.Parallel()
-	dir, a := runningMachine(t)
-	writeKeyPair(t, a.Etc, 60) // as certbot does
-	a.install(dir)             // corrects the modes
-
-	for _, replace := range []bool{false, true} {
-		a.opts.Replace = replace
-		done := a.install(dir)
-		wantFiles(t, "with an older certificate in the directory", done)
-		if done.Kept != a.path("tls.crt") {
-			t.Errorf("the kept certificate is %q, want that of the machine", done.Kept)
-		}
-	}
-
-	writeKeyPair(t, dir, 90)
-	wantFiles(t, "with a later one", a.install(dir), a.path("tls.crt"), a.path("tls.key"))
-
-	// As the manual says for a revoked certificate.
-	writeKeyPair(t, dir, 30)
-	if err := os.Remove(a.path("tls.crt")); err != nil {
-		t.Fatal(err)
-	}
-	wantFiles(t, "after the later one was deleted", a.install(dir), a.path("tls.crt"), a.path("tls.key"))
 }
 
 func TestReplaceKeepsTheClusterTokenAndTheSigningKey(t *testing.T) {
