@@ -3,7 +3,6 @@ package website
 import (
 	"os"
 	"path/filepath"
-	"strings"
 	"time"
 
 	"modmirror/cmd/internal/config"
@@ -36,28 +35,4 @@ func declareBackupMetrics(set *metric.Set, backups func() usage.Backups, unit co
 	timer.Gauge("modmirror_backup_timer_installed_timestamp_seconds",
 		"When the systemd timer for backups was installed on this machine. Absent unless it is set to run every day.",
 		metric.Timestamp)
-}
-
-var (
-	onCalendar = config.LazyRegexp(`(?m)^[ \t]*OnCalendar[ \t]*=(.*)`)
-	// everyDay matches the calendar events of systemd that name no weekday and no date.
-	everyDay = config.LazyRegexp(`^(daily|hourly|(\*-\*-\* +)?[\d*,./]+:)`)
-)
-
-// runsDaily reports whether a systemd timer, with the changes from "systemctl edit", is set to run
-// every day. With any other schedule, two days without a backup may be what the operator wants.
-func runsDaily(timer string) (isDaily bool) {
-	dropIns, _ := filepath.Glob(timer + ".d/*.conf") // the pattern is valid
-	for _, file := range append([]string{timer}, dropIns...) {
-		text, err := os.ReadFile(file)
-		if err != nil {
-			return false
-		}
-
-		for _, match := range onCalendar().FindAllStringSubmatch(string(text), -1) {
-			event := strings.TrimSpace(match[1])
-			isDaily = event != "" && (isDaily || everyDay().MatchString(event)) // an empty one resets the list
-		}
-	}
-	return isDaily
 }
