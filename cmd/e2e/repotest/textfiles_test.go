@@ -21,7 +21,7 @@ var mayOpenFiles = map[string]string{
 	"cmd/internal/feature/importer/source/archive.go": "modules, whose hash covers every byte",
 	"cmd/internal/feature/importer/source/dir.go":     "modules, whose hash covers every byte",
 	"cmd/internal/feature/signin/account/programs.go": "binaries",
-	"cmd/internal/feature/website/backupmetrics.go":   "units of systemd, as it reads them",
+	"cmd/internal/feature/website/timerschedule.go":   "units of systemd, as it reads them",
 	"cmd/internal/feature/bucket/copy.go":             "state of a node",
 	"mirror/base/disk/fault/on.go":                    "faults of a test build",
 	"mirror/base/disk/files.go":                       "state of a node",
