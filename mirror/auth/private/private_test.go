@@ -74,11 +74,11 @@ func TestReview(t *testing.T) {
 	}
 	want := []string{
 		"{a.io/*/* read by anyone [] }", "{a.io/hr refused [a.io/*/* a.io/*/docs] }", "{a.io/*/docs public [a.io/*/*] }",
-		"{b.io/app needs a right [b.io/app.git] }", "{b.io/app.git read by anyone [] the entry b.io/app takes precedence for all its modules}",
-		"{c.io/lib needs a right [c.io/lib.git] }", "{c.io/lib.git needs a right [] }",
+		"{b.io/app needs a permission [b.io/app.git] }", "{b.io/app.git read by anyone [] the entry b.io/app takes precedence for all its modules}",
+		"{c.io/lib needs a permission [c.io/lib.git] }", "{c.io/lib.git needs a permission [] }",
 		"{*.d.io/[a-c]? refused [] }", "{d.io/a:* refused [] no module path matches it}", "{gopkg.in/user refused [] }", "{git*/v1 refused [] }",
-		"{192.0.2.1 refused [] }", "{192.0.2.2 needs a right [] }",
-		"{192.0.2.3 needs a right [] " + (*Entry)(nil).CheckHost("192.0.2.3").Error() + "}",
+		"{192.0.2.1 refused [] }", "{192.0.2.2 needs a permission [] }",
+		"{192.0.2.3 needs a permission [] " + (*Entry)(nil).CheckHost("192.0.2.3").Error() + "}",
 	}
 	if !slices.Equal(got, want) {
 		t.Errorf("Review = %q, want %q", got, want)

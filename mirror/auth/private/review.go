@@ -10,7 +10,7 @@ import (
 // overrides.
 type Review struct {
 	Match     string
-	Effect    string   // "public", "refused", "read by anyone" or "needs a right"
+	Effect    string   // "public", "refused", "read by anyone" or "needs a permission"
 	Overrides []string // the entries over which this one takes precedence for some modules
 	Warning   string   // set if the entry never applies to any module, to explain why
 }
@@ -19,7 +19,7 @@ type Review struct {
 var effects = [...]string{
 	levelPublic:     "public",
 	levelAnyone:     "read by anyone",
-	levelNeedsRight: "needs a right",
+	levelNeedsRight: "needs a permission",
 	levelRefused:    "refused",
 }
 
