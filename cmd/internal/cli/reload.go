@@ -28,8 +28,8 @@ The node also reads its advisory feeds at once.
 The node applies these settings without a restart:
   ` + strings.Join(config.Reloadable, ", ") + `
 
-It names other changed settings, which need a restart. If the file is invalid, nothing changes,
-and the exit code is 2. In a cluster, reload each node.`,
+It names other changed settings, which need a restart, and tests that start. If the file is invalid,
+or the start would fail, nothing changes, and the exit code is 2. In a cluster, reload each node.`,
 		Example: "  sudo modmirror reload",
 		Args:    cobra.NoArgs,
 	}

@@ -16,12 +16,11 @@ import (
 	"modmirror/cmd/internal/cli/help"
 	"modmirror/cmd/internal/cli/setup"
 	"modmirror/cmd/internal/config"
-	"modmirror/cmd/internal/server"
 	"modmirror/mirror/upstream"
 )
 
 func configCommand(build config.Build) *cobra.Command {
-	var changedOnly, testStart bool
+	var changedOnly bool
 	var out *output
 	var node *config.Node
 	check := &cobra.Command{
@@ -29,8 +28,12 @@ func configCommand(build config.Build) *cobra.Command {
 		Short: "Validate the settings, and print those that differ from the defaults",
 		Long: `Validate the settings of serve, and print the verdict and each setting that is not left at its
 default, with its value and its source. --changed=false and --json print all settings. Credentials in
-URLs are redacted. The exit code is 2 if a setting is invalid. To also test the network and the files
-that the settings name, run modmirror doctor.
+URLs are redacted. The exit code is 2 if a setting is invalid. To also test the network, run
+modmirror doctor.
+
+If the settings are those of this machine's node, the command also tests its next start: its ports,
+and the files that the settings name. Other settings may be meant for another machine, so their files
+are read only with --test-start.
 
 FILE is the same as --config FILE. For a directory from modmirror init, or its modmirror.yaml, the
 command also checks the policy and the secrets, as modmirror install does. It needs no mirror.
@@ -48,14 +51,8 @@ For private modules, it shows which entry overrides which, and warns of an entry
 				fmt.Fprintln(cmd.ErrOrStderr(), "warning:", fileErr)
 			}
 
-			if testStart {
-				settings := *node
-				if !cmd.Flags().Changed("upstream") {
-					settings.Upstream = "" // the node derives the default itself
-				}
-				if err := server.TestStart(cmd.Context(), settings); err != nil {
-					return err
-				}
+			if err := testStart(cmd.Context(), cmd.Flags(), *node, cmd.ErrOrStderr()); err != nil {
+				return err
 			}
 
 			var entries []privateEntry
@@ -93,8 +90,8 @@ For private modules, it shows which entry overrides which, and warns of an entry
 	check.PreRunE = func(cmd *cobra.Command, args []string) error { return loadForCheck(cmd, node, args) }
 	check.Flags().BoolVar(&changedOnly, "changed", false,
 		"print only the settings that are not left at their defaults; the default without --json")
-	check.Flags().BoolVar(&testStart, "test-start", false,
-		"also start a temporary node without peers, which reads the files that the settings name")
+	check.Flags().Bool("test-start", false,
+		"start a temporary node without peers, which reads the named files; the default for this machine's node")
 	out = outputFlag(check)
 
 	cmd := &cobra.Command{Use: "config", Short: "Check the settings"}
@@ -222,6 +219,7 @@ func loadForCheck(cmd *cobra.Command, c *config.Node, args []string) error {
 		config.ForInstall(fs)
 	}
 
+	adoptUnitEnvironment(fs, c.Build)
 	origin, err := loadNodeSettings(cmd, c.Build)
 	if err != nil {
 		return err

@@ -38,6 +38,7 @@ func TestConfigCheckStartsIsolatedNode(t *testing.T) {
 	for settings, code := range map[string]int{
 		member + "bootstrap-expect: 3": 0,
 		member + "role: replica":       0,
+		"access-log: TOKEN.log":        0,
 		"follow: URL":                  0,
 		bucket + "bucket-secret-key-file: TOKEN, cache-size: 10GB": 0,
 
@@ -59,6 +60,9 @@ func TestConfigCheckStartsIsolatedNode(t *testing.T) {
 
 	if _, err := os.Stat(dataDir); err == nil {
 		t.Error("the check has created the node's data directory")
+	}
+	if _, err := os.Stat(token + ".log"); err == nil {
+		t.Error("the check has created the access log, which the node's user may be unable to open")
 	}
 }
 

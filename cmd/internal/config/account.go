@@ -48,7 +48,10 @@ func ServiceAccount() *Account {
 }
 
 // Unreadable describes a file that a node cannot read.
-type Unreadable struct{ Problem, Advice string }
+type Unreadable struct {
+	Problem, Advice string
+	IsHidden        bool // by the sandbox of the systemd unit
+}
 
 func (u Unreadable) Error() string { return u.Problem + "; " + u.Advice }
 
@@ -80,8 +83,9 @@ func (a *Account) checkReadable(ctx context.Context, file string) *Unreadable {
 
 	if a.InUnit && isHiddenByUnit(ctx, file) {
 		return &Unreadable{
-			Problem: "the service cannot read " + file + ", because systemd hides its directory",
-			Advice:  advice,
+			Problem:  "the service cannot read " + file + ", because systemd hides its directory",
+			Advice:   advice,
+			IsHidden: true,
 		}
 	}
 	if !isDenied(a.User, file, canRead) {

@@ -2,7 +2,9 @@ package config
 
 import (
 	"errors"
+	"os"
 	"runtime"
+	"syscall"
 
 	"golang.org/x/sys/unix"
 
@@ -35,4 +37,26 @@ func isDenied(u runfile.User, file string, want access) bool {
 		denied <- errors.Is(err, unix.EACCES)
 	}()
 	return <-denied
+}
+
+// Assume makes this whole process access files as the account, until it calls restore. Unless the
+// process already runs as that user, it must run as root.
+func (a *Account) Assume() (restore func() error, _ error) {
+	uid, gid := os.Geteuid(), os.Getegid()
+	if uid == a.UID {
+		return func() error { return nil }, nil
+	}
+	groups, err := syscall.Getgroups()
+	if err != nil {
+		return nil, err
+	}
+
+	// Unlike those of package unix, these calls change all threads.
+	restore = func() error {
+		return errors.Join(syscall.Seteuid(uid), syscall.Setegid(gid), syscall.Setgroups(groups))
+	}
+	if err := errors.Join(syscall.Setgroups(a.Groups), syscall.Setegid(a.GID), syscall.Seteuid(a.UID)); err != nil {
+		return nil, errors.Join(err, restore())
+	}
+	return restore, nil
 }

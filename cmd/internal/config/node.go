@@ -233,7 +233,7 @@ func (c *Node) Check() error {
 	_, levelErr := ParseLevel(c.LogLevel)
 	_, formatErr := LoggerAt(nil, c.LogFormat, nil)
 	_, databaseErr := ParseDatabases(c.SumDB)
-	return cmp.Or(c.Cluster.IgnoreEmptyToken(), c.Validate(), levelErr, formatErr, databaseErr)
+	return cmp.Or(c.Cluster.IgnoreEmptyToken(), c.Validate(), c.checkPorts(), levelErr, formatErr, databaseErr)
 }
 
 // Scheme returns the URL scheme of the client port.

@@ -42,6 +42,15 @@ func ForInstall(fs *pflag.FlagSet) {
 	_ = fs.SetAnnotation("config", forInstallKey, []string{"true"}) // cannot fail: the flag exists
 }
 
+// IsReadForInstall reports whether [Load] has read a setup directory's file as it will be installed.
+func IsReadForInstall(fs *pflag.FlagSet) bool {
+	f := fs.Lookup("config")
+	file := f.Value.String()
+	hasSetupFiles := existsBeside(file, TokenName) && existsBeside(file, "policy.yaml")
+	hasSetupToken := Source(fs.Lookup("cluster-token-file")) == FromSetup
+	return f.Annotations[forInstallKey] != nil && !isInstalled(file) && (hasSetupFiles || hasSetupToken)
+}
+
 // setupText returns the text of the --config file, if the node is to run from a setup directory.
 // A node that is given other credentials, such as that of the systemd unit, takes the file as it is.
 func setupText(fs *pflag.FlagSet, data []byte) (text string, ok bool) {

@@ -19,11 +19,14 @@ func withAccessLog(n *Node) (http.Handler, error) {
 
 	log, err := accesslog.Open(c)
 	if err != nil {
-		return nil, config.Errorf("--access-log: %v; name a file that the mirror can write, or - for standard output",
-			err)
+		return nil, accessLogError(err)
 	}
 	n.parts.onClose(log.Close)
 	return log.Handler(n.router), nil
+}
+
+func accessLogError(err error) error {
+	return config.Errorf("--access-log: %v; name a file that the mirror can write, or - for standard output", err)
 }
 
 // accessLogConfig returns a configuration that has no file, and hides private modules.
