@@ -98,17 +98,17 @@ func (c *company) addGitHost() {
 	a := c.machines["a"]
 	a.run("! systemctl reload modmirror")
 	a.run("modmirror status", "PROBLEM .*reload failed") // its exit code is 0, as its help says
-	a.run("modmirror config check", "warning: .* cannot read /etc/modmirror/code-token")
+	a.run("! modmirror config check", "warning: .* cannot read /etc/modmirror/code-token", "would not start")
 	a.run("! modmirror doctor", "(?i)^fail .* cannot read /etc/modmirror/code-token")
 	a.run(`cd /etc/modmirror; install -m 644 code-token /home/; mv code-token kept; ln -s /home/code-token .
 		`+check+" || mv kept code-token", "systemd hides")
-	a.run(`cd /etc/modmirror; echo 'access-log: ~/log' >> modmirror.yaml; modmirror config check; sed -i '$d' modmirror.yaml`,
-		"^access-log .* /var/lib/modmirror/log$")
 
 	for _, m := range c.nodes() {
 		m.follow("! "+check, "run: (chgrp .*)")
 		m.run(check+"; systemctl reload modmirror", "clients can get the module")
 	}
+	a.run(`cd /etc/modmirror; echo 'access-log: ~/log' >> modmirror.yaml; modmirror config check; sed -i '$d' modmirror.yaml`,
+		"^access-log .* /var/lib/modmirror/log$")
 	c.waitHealth()
 
 	c.logIn("goproxy.example.com:3000", "goproxy.example.com")
@@ -128,7 +128,6 @@ func (c *company) publish() {
 func (c *company) editPolicy() {
 	c.onNodes("echo '  - {deny: example.net/old, reason: unmaintained}' >> modmirror-setup/policy.yaml")
 	c.machines["b"].follow(install, "run: (modmirror policy test .*)")
-	c.machines["b"].run("modmirror policy apply modmirror-setup/policy.yaml")
 
 	c.machines["c"].waitFor("modmirror policy show", "unmaintained")
 	if out := c.machines["c"].run(install); strings.Contains(out, "warning") {

@@ -3,6 +3,7 @@
 package systemd
 
 import (
+	"strings"
 	"testing"
 
 	"modmirror/mirror/upstream/git/gittest"
@@ -48,6 +49,53 @@ func TestSystemdAdviceOfInstall(t *testing.T) {
 	c.waitHealth()
 }
 
+// The service has another user, other variables and a sandbox, so only systemd shows whether it starts.
+func TestSystemdStartsWhatInstallAccepts(t *testing.T) {
+	t.Parallel()
+	a := newInstallSite(t).boot("a.example.com")
+	a.run("dpkg -i /dist/modmirror_*.deb; modmirror init --name a.example.com --nodes a.example.com --advisories off")
+	a.run(install + "; cp -r modmirror-setup good")
+
+	const (
+		replace = install + " --replace"
+		reset   = "rm -r modmirror-setup; cp -r good modmirror-setup; "
+		restart = "; systemctl reset-failed modmirror; systemctl restart modmirror"
+	)
+	edit := func(dir, setting string) string {
+		key, _, _ := strings.Cut(setting, ":")
+		return "sed -i -e '1i " + setting + "' -e '/^" + key + ":/d' " + dir + "/modmirror.yaml; "
+	}
+	set := func(setting string) string { return reset + edit("modmirror-setup", setting) }
+
+	for setting, want := range map[string]string{
+		"access-log: /var/log/modmirror.log": "--access-log",
+		"access-log: /dev/stdout":            "--access-log",
+		"listen: 192.0.2.1:3000":             "--listen",
+	} {
+		a.run(set(setting)+"! "+replace, want, "keeps its old files")
+		a.run(edit("/etc/modmirror", setting)+"! modmirror config check", "would not start: "+want)
+		a.run(reset + replace)
+	}
+
+	// A test start as root leaves no file behind, and the manual's change of the unit needs no extra restart.
+	a.run(set("access-log: /var/lib/modmirror/access.log") + replace + "; modmirror config check --test-start" + restart)
+	a.run(set("access-log: /var/log/modmirror/access.log")+
+		`printf '[Service]\nLogsDirectory=modmirror' > /etc/systemd/system/modmirror.service.d/logs.conf
+		systemctl daemon-reload; `+replace+"; modmirror config check"+restart, "test the new ones with modmirror config check")
+
+	a.run(reset+"echo MODMIRROR_LISTEN=192.0.2.1:3000 > modmirror-setup/environment; ! "+replace,
+		"--listen 192.0.2.1", "keeps its old files")
+	a.run("echo NO_PROXY=.example.com > modmirror-setup/environment; "+replace+" --role voter"+restart,
+		"Restart the node to apply: .*environment")
+	a.run(`tr '\0' '\n' < /proc/$(systemctl show --value -p MainPID modmirror)/environ`, "^NO_PROXY=.example.com$")
+
+	// The node exits with 1, after which systemd would restart it for ever.
+	a.run("systemctl stop modmirror; systemctl reset-failed; "+set("listen: 192.0.2.1:3000")+"! "+replace,
+		"keeps its old files")
+	a.run("! systemctl is-active modmirror; modmirror config check; systemctl start modmirror")
+	a.waitFor("curl -sS http://localhost:3000/readyz", "^ready")
+}
+
 // The manual's playbook adds a machine to a mirror, and then rotates its secrets.
 func TestSystemdAnsible(t *testing.T) {
 	t.Parallel()
@@ -56,7 +104,7 @@ func TestSystemdAnsible(t *testing.T) {
 	a.run("dpkg -i modmirror_*.deb; echo expired > git-token; " + initThreeNodes + "; " + install)
 
 	const play = "LC_ALL=C.UTF-8 ANSIBLE_PIPELINING=1 ansible-playbook -u root -i hosts --vault-password-file vault play.yaml"
-	a.run(`cp modmirror_*.deb modmirror.deb; printf '[modmirror]\nb.example.com zone=dc2' > hosts; echo password > vault
+	a.run(`cp modmirror_*.deb modmirror.deb; printf '[modmirror]\nb.example.com zone=dc2 node_role=replica' > hosts; echo password > vault
 		LC_ALL=C.UTF-8 ansible-vault encrypt --vault-password-file vault modmirror-setup/*
 		cat > play.yaml <<'END'` + "\n" + c.step("Install with Ansible", 0) + "END")
 	a.run(play, `Install the node.*\nchanged:`)
@@ -70,5 +118,5 @@ func TestSystemdAnsible(t *testing.T) {
 	a.run(play, `Install the node.*\nchanged:`, `Restart the node.*\nskipping:`)
 	b.waitCertificate()
 	b.run(check+"; "+process, "^"+before+"$")
-	b.run("modmirror config check", "^zone .* dc2$")
+	b.run("modmirror config check", "^zone .* dc2$", "^role .* replica$")
 }

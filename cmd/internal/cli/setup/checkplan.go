@@ -13,12 +13,12 @@ import (
 	"modmirror/mirror/upstream"
 )
 
-// checkPlan validates the settings and secrets that the machine would have. A reload does not
-// open what needs a restart, so a mistake there would otherwise stop the node days later.
+// checkPlan validates the settings and secrets that the machine would have, as far as that is
+// possible before they are installed. [Machine.apply] tests the rest.
 func (m *Machine) checkPlan(ctx context.Context, d *directory, p *plan) error {
 	c, err := parseSettings(d.file(settingsName), p.settings)
 	if err != nil {
-		return config.Errorf("%s does not fit --zone or the settings at the end of %s, so nothing was changed: %v",
+		return config.Errorf("%s does not fit --zone, --role or the settings at the end of %s, so nothing was changed: %v",
 			d.file(settingsName), m.path(settingsName), err)
 	}
 	if err := m.checkOtherFiles(ctx, d, &c.Node); err != nil {

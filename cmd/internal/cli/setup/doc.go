@@ -7,6 +7,8 @@
 //	modmirror.yaml             the settings of all nodes; "join" lists the machines
 //	policy.yaml                the first policy
 //	cluster-token, tls.key, …  the secrets that the settings name
+//	.gitignore                 lists the secrets
+//	environment                the service's variables, if the operator adds this file
 //	modmirror-backup.timer, …  the systemd units that make backups and test restoring them
 //	cluster-id                 added by the first machine
 //	cluster-members.json       added by a node that runs from the directory, without Install
@@ -37,6 +39,7 @@
 // Without [Options.Replace], Install overwrites no setting and no secret, except those of an unedited
 // modmirror.yaml from the system package. Even with it, the machine keeps its own settings, its
 // cluster token, its signing keys, and a newer certificate that another program has put there. If
-// the node refuses the new files, the old ones are put back. Install names each file that it
-// replaces, and warns if a secret goes back to a version that the machine had before.
+// the node refuses the new files, or could not start with them, the old ones are put back. Install
+// names each file that it replaces, and warns if a secret goes back to a version that the machine had
+// before.
 package setup

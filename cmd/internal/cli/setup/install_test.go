@@ -43,6 +43,8 @@ func newMachine(t *testing.T, host string, peers ...*fakeMachine) *fakeMachine {
 		Template: "listen: :3000\n", Actor: "operator",
 		IsRunning:    func(context.Context) bool { return m.running },
 		Start:        func(context.Context) error { m.running = true; return nil },
+		Stop:         func(context.Context) error { m.running = false; return nil },
+		CheckStart:   func(context.Context) error { return nil },
 		QueryCluster: func(context.Context) (Cluster, error) { return m.cluster, nil },
 		StartTimers:  func(context.Context, []string) error { return nil },
 		Reload: func(context.Context) (api.Reloaded, error) {

@@ -3,7 +3,10 @@ package setup
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"strings"
+
+	"go.yaml.in/yaml/v3"
 
 	"modmirror/cmd/internal/config"
 )
@@ -15,6 +18,7 @@ import (
 //	node-id: "a"
 //	advertise: "a.example.com:3001"
 //	zone: "dc1"
+//	role: "replica"
 //	leader-priority: 10
 
 const ownHeading = "\n# This machine, from \"modmirror install\".\n"
@@ -52,15 +56,18 @@ func (m *Machine) readSettings() (s installedSettings) {
 //
 // A key that the setup directory sets is not the machine's own. If the two values differ, neither
 // wins: a machine that silently ignored a new "private" list would leak the names in it.
-func (m *Machine) ownSettings(d *directory, installed installedSettings, self identity, zone string) (string, error) {
+func (m *Machine) ownSettings(d *directory, installed installedSettings, self identity, opts Options) (string, error) {
 	shared := valuesOf(d.files[settingsName])
-	if zone != "" && shared["zone"] != nil && zone != shared.plain("zone") {
-		return "", config.Errorf("--zone: %s gives all machines the zone %s; remove it there",
-			d.file(settingsName), shared.plain("zone"))
-	}
+	rest := withSetting(withSetting(withoutEnd(installed.own), "node-id", ""), "advertise", "")
 
-	rest := withSetting(withSetting(installed.own, "node-id", ""), "advertise", "")
-	if zone != "" || shared["zone"] == nil {
+	for key, value := range opts.settings() {
+		if shared[key] != nil && value != shared.plain(key) {
+			return "", config.Errorf("--%s: %s gives all machines the %[1]s %[3]s; remove it there",
+				key, d.file(settingsName), shared.plain(key))
+		}
+		rest = withSetting(rest, key, "")
+	}
+	if shared["zone"] == nil {
 		rest = withSetting(rest, "zone", "")
 	}
 
@@ -78,8 +85,35 @@ func (m *Machine) ownSettings(d *directory, installed installedSettings, self id
 
 	text := fmt.Sprintf("node-id: %q\nadvertise: %q\n", self.name, self.address)
 	// A zone describes the machine wherever the operator has written it, also above ownHeading.
-	if zone = cmp.Or(zone, installed.values.plain("zone")); zone != "" && shared["zone"] == nil {
+	if zone := cmp.Or(opts.Zone, installed.values.plain("zone")); zone != "" && shared["zone"] == nil {
 		text += fmt.Sprintf("zone: %q\n", zone)
 	}
+	if opts.Role != "" && shared["role"] == nil {
+		text += fmt.Sprintf("role: %q\n", opts.Role)
+	}
 	return text + rest, nil
+}
+
+// settings returns the machine's own settings that the operator has given as flags, by their keys.
+func (o Options) settings() map[string]string {
+	all := map[string]string{"zone": o.Zone, "role": o.Role}
+	maps.DeleteFunc(all, func(_, value string) bool { return value == "" })
+	return all
+}
+
+// checkLayout returns an error if the directory's settings have a form of YAML to which the machine's
+// own settings cannot be appended.
+func (d *directory) checkLayout() error {
+	text := withoutEnd(d.files[settingsName])
+	if valuesOf(text + ownHeading + "node-id: a\n")["node-id"] != nil {
+		return nil
+	}
+
+	cause := "all of its lines are indented"
+	var doc yaml.Node
+	if yaml.Unmarshal([]byte(text), &doc) == nil && doc.Content[0].Style&yaml.FlowStyle != 0 {
+		cause = "it is JSON, or YAML in braces"
+	}
+	return config.Errorf("%s: modmirror install cannot add a machine's own settings to this file, because %s. "+
+		"Write each setting as name: value, from the start of a line", d.file(settingsName), cause)
 }

@@ -124,8 +124,19 @@ func TestRefusedFilesAreTakenBack(t *testing.T) {
 			m.Reload = func(context.Context) (api.Reloaded, error) { return api.Reloaded{}, os.ErrDeadlineExceeded }
 		}, "systemctl stop"},
 		"a stopped node does not start": {func(m *fakeMachine) {
-			m.running, m.Start = false, func(context.Context) error { return errors.New("exit code 2") }
+			m.running, m.Start = false, func(context.Context) error { return errExited }
 		}, "systemctl start"},
+		"systemd keeps restarting the node": {func(m *fakeMachine) {
+			m.running, m.Start = false, func(context.Context) error { m.running = true; return errExited }
+		}, "systemctl start"},
+		"a new secret would stop the next start": {func(m *fakeMachine) {
+			m.CheckStart = func(context.Context) error {
+				if _, err := os.Stat(m.path("hook")); err == nil {
+					return errors.New("the secret is too short")
+				}
+				return nil
+			}
+		}, "too short"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

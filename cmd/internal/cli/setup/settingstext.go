@@ -6,6 +6,8 @@ import (
 	"strings"
 
 	"go.yaml.in/yaml/v3"
+
+	"modmirror/cmd/internal/config"
 )
 
 // settingValues has the values of a settings file, by their keys.
@@ -78,8 +80,15 @@ func withSetting(text, key, replacement string) string {
 	return strings.Join(slices.Replace(lines, top[at].Line-1, end, replacement), "")
 }
 
-// isBlank reports whether a line of YAML is empty or contains only a comment.
+// documentEnd matches the line "...", with which a YAML document may end.
+var documentEnd = config.LazyRegexp(`(?m)^\.\.\.([ \t].*)?(\n|\z)`)
+
+// withoutEnd returns the text of a settings file in a form to which more settings can be appended.
+func withoutEnd(text string) string { return documentEnd().ReplaceAllString(text, "") }
+
+// isBlank reports whether a line of YAML is empty, or contains only a comment or the document's end.
 func isBlank(line string) bool {
+	line = withoutEnd(line)
 	line = strings.TrimSpace(line)
 	return line == "" || line[0] == '#'
 }

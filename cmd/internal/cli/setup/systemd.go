@@ -44,6 +44,8 @@ func ThisMachine(template, actor string) (*Machine, error) {
 		Actor:        actor,
 		IsRunning:    isServiceRunning,
 		Start:        startService,
+		Stop:         stopService,
+		CheckStart:   checkStart,
 		StartTimers:  startTimers,
 		IsPortOpen:   isPortOpen,
 		QueryCluster: queryCluster,
@@ -99,7 +101,7 @@ func startAndWait(ctx context.Context) error {
 	out, err := exec.CommandContext(ctx, "systemctl", "enable", "--quiet", "--now", config.Service).CombinedOutput()
 	if err != nil && ctx.Err() == nil {
 		reason, _, _ := strings.Cut(string(out), "\n")
-		return fmt.Errorf("the node does not start (systemctl: %s)", cmp.Or(reason, err.Error()))
+		return fmt.Errorf("%w (systemctl: %s)", errExited, cmp.Or(reason, err.Error()))
 	}
 
 	state := "starting"
@@ -110,15 +112,53 @@ func startAndWait(ctx context.Context) error {
 			return nil
 		}
 
+		// After most errors, the unit does not fail, but waits for its next restart.
+		awaitsRestart := active == "activating" &&
+			strings.HasPrefix(config.ServiceProperty(ctx, "SubState"), "auto-restart")
+		if active == "failed" || active == "inactive" || awaitsRestart {
+			return fmt.Errorf("%w (its process has ended)", errExited)
+		}
+
 		if ctx.Err() == nil { // otherwise a query was cut short
 			state = cmp.Or(status, active, state)
 		}
-		if active == "failed" || !task.Sleep(ctx, 100*time.Millisecond) {
+		if !task.Sleep(ctx, 100*time.Millisecond) {
 			break
 		}
 	}
 
 	return fmt.Errorf("the node does not serve yet (%s)", state)
+}
+
+func stopService(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, startTimeout)
+	defer cancel()
+
+	if out, err := exec.CommandContext(ctx, "systemctl", "stop", config.Service).CombinedOutput(); err != nil {
+		return fmt.Errorf("systemctl stop: %s (%v)", strings.TrimSpace(string(out)), err)
+	}
+	return nil
+}
+
+// checkStart runs "modmirror config check" for the installed files. That needs a process of its own,
+// because the command takes on the variables and the user of the service.
+func checkStart(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, startTimeout)
+	defer cancel()
+
+	program, err := os.Executable()
+	if err != nil {
+		return err
+	}
+	cmd := exec.CommandContext(ctx, program, "config", "check", config.SystemUnit.Config)
+	cmd.Env = []string{"PATH=" + os.Getenv("PATH")}
+
+	_, err = cmd.Output()
+	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
+		reason := cmp.Or(strings.TrimSpace(string(exit.Stderr)), exit.String())
+		return fmt.Errorf("modmirror config check fails:\n%s", reason)
+	}
+	return err
 }
 
 func startTimers(ctx context.Context, names []string) error {

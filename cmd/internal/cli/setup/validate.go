@@ -43,6 +43,9 @@ func Validate(dir string) (warnings []string, _ error) {
 		return nil, config.Errorf("%v", err)
 	}
 
+	if err := d.checkLayout(); err != nil { // a node can still run from the directory itself
+		warnings = append(warnings, err.Error())
+	}
 	if d.policy != nil {
 		for _, warning := range d.policy.Warnings {
 			warnings = append(warnings, d.file(policyName)+": "+warning)

@@ -111,10 +111,26 @@ func (a *Answers) files() (map[string]string, error) {
 		return nil, renderErr
 	}
 
+	files[".gitignore"] = gitIgnore(files)
+
 	if a.Cert != "" {
 		return files, a.checkCertificate(files["tls.crt"], files["tls.key"])
 	}
 	return files, nil
+}
+
+// gitIgnore returns a .gitignore for the secrets among the files of a new setup directory, and for the
+// signing keys that an installation adds.
+func gitIgnore(files map[string]string) string {
+	text := "# The secrets of this directory, from \"modmirror init\". Add those that you put here later.\n" +
+		"# To commit a secret that you have encrypted, delete its line.\n"
+	for _, name := range slices.Sorted(maps.Keys(files)) {
+		isPublic := isUnit(name) || slices.Contains([]string{settingsName, policyName, "tls.crt"}, name)
+		if !isPublic {
+			text += "/" + name + "\n"
+		}
+	}
+	return text + "/" + keyDir + "/\n"
 }
 
 func listYAML(items []string) string {
