@@ -9,6 +9,7 @@ const (
 	ActionTokenRotate    = "token rotate"
 	ActionTokenShrink    = "token shrink"
 	ActionSignInRules    = "sign-in rules"
+	ActionSignInCancel   = "sign-in cancel" // an admin has tried to revoke a person who had no tokens
 
 	ActionPolicyApply    = "policy apply"
 	ActionPolicyPipeline = "policy pipeline"
@@ -35,6 +36,11 @@ const (
 	ActionSumDBAdd    = "sumdb add"
 	ActionSumDBRetire = "sumdb retire"
 	ActionSumDBUnbind = "sumdb unbind"
+
+	ActionNodeAdd     = "node add"
+	ActionNodeRemove  = "node remove"
+	ActionNodePromote = "node promote"
+	ActionNodeDemote  = "node demote"
 
 	ActionFinalize         = "cluster finalize"
 	ActionRecover          = "recover"

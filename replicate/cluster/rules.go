@@ -43,7 +43,8 @@ func ruleChangedBy(action string) (_ Rule, ok bool) {
 		catalog.ActionTokenEdit:
 		return RevokedTokens, true
 	case catalog.ActionWaiverDecline, catalog.ActionViewRefused, catalog.ActionUpload, catalog.ActionPolicyPipeline,
-		catalog.ActionTagMove, catalog.ActionTagDismiss, catalog.ActionFinalize:
+		catalog.ActionTagMove, catalog.ActionTagDismiss, catalog.ActionFinalize, catalog.ActionSignInCancel,
+		catalog.ActionNodeAdd, catalog.ActionNodeRemove, catalog.ActionNodePromote, catalog.ActionNodeDemote:
 		return 0, false
 	}
 	return VersionRules, true

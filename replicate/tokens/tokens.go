@@ -50,6 +50,7 @@ type Catalog interface {
 	OwnedTokens(ctx context.Context, owner string) ([]catalog.Token, error)
 	IsRevoked(ctx context.Context, hash [sha256.Size]byte) (bool, error)
 	Revoked(ctx context.Context) (catalog.Revocations, error)
+	LastAudit(ctx context.Context, f catalog.AuditFilter) (catalog.Audit, error)
 	Issue(ctx context.Context, c catalog.IssueCommand) error
 	RevokeOwned(ctx context.Context, owner, id, by string) error
 }
@@ -158,8 +159,16 @@ func (s *Tokens) SignIn(ctx context.Context, id Identity, label string) (secret 
 			"can filter the groups at the provider, or add a rule that reads a common prefix", id.Name, len(t.Read))
 	}
 
-	t, err = s.commit(ctx, catalog.IssueCommand{Token: t, Began: cmp.Or(id.Began, t.Created)})
-	return secret, t, err
+	began := cmp.Or(id.Began, t.Created)
+	if t, err = s.commit(ctx, catalog.IssueCommand{Token: t, Began: began}); err != nil {
+		return "", catalog.Token{}, err
+	}
+
+	// Only after the commit is this node sure to have each earlier cancellation.
+	if err := s.endIfCancelled(ctx, t, began); err != nil {
+		return "", catalog.Token{}, err
+	}
+	return secret, t, nil
 }
 
 // Deny revokes the tokens of a person who can authenticate at the identity provider but no longer
@@ -345,19 +354,10 @@ func (s *Tokens) Revoke(ctx context.Context, r *auth.Reader, id string) (catalog
 // AllApplied waits briefly, and reports whether all nodes have applied the revocations so far.
 func (s *Tokens) AllApplied(ctx context.Context) bool { return s.config.AllApplied(ctx) }
 
-// RevokePerson revokes all of a person's tokens and sessions, and invalidates any sign-in in
-// progress. It returns the person's tokens as they were in this node's catalog before the
-// revocation.
-func (s *Tokens) RevokePerson(ctx context.Context, person, by string) ([]catalog.Token, error) {
-	all, err := s.config.Catalog.OwnedTokens(ctx, catalog.OwnerOf(person))
-	if err != nil {
-		return nil, err
-	}
-	return all, s.revoke(ctx, catalog.OwnerOf(person), everyToken, by)
-}
-
 // everyToken is passed instead of a token id to revoke all of an owner's tokens.
 const everyToken = ""
+
+const notRevoked = "the revocation is not in force; try again later"
 
 func (s *Tokens) revoke(ctx context.Context, owner, id, by string) error {
 	ctx, cancel := context.WithTimeout(ctx, commitTimeout)
@@ -367,5 +367,5 @@ func (s *Tokens) revoke(ctx context.Context, owner, id, by string) error {
 	if errors.Is(err, fs.ErrNotExist) { // a concurrent request has already revoked it
 		return nil
 	}
-	return explain(err, "the revocation is not in force; try again later")
+	return explain(err, notRevoked)
 }

@@ -54,6 +54,10 @@ func (c *fakeCatalog) OwnedTokens(context.Context, string) (all []catalog.Token,
 	return all, nil
 }
 
+func (*fakeCatalog) LastAudit(context.Context, catalog.AuditFilter) (catalog.Audit, error) {
+	return catalog.Audit{}, nil
+}
+
 func (c *fakeCatalog) Issue(_ context.Context, cmd catalog.IssueCommand) error {
 	if !cmd.Began.After(c.revoked) {
 		return fmt.Errorf("revoked during this sign-in: %w", artifact.ErrPolicy)
