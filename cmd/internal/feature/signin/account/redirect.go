@@ -23,6 +23,9 @@ func CanSignIn(r *http.Request) bool {
 	return isBrowser && r.Header["Authorization"] == nil && keepsCookies(r)
 }
 
+// droppedParam makes the sign-in page say that the form which led there has changed nothing.
+const droppedParam = "dropped"
+
 type redirector struct {
 	http.ResponseWriter
 	request    *http.Request
@@ -33,9 +36,9 @@ func (w *redirector) WriteHeader(status int) {
 	if status == http.StatusUnauthorized {
 		r := w.request
 		h := w.Header()
-		to := layout.AddressOf(r).Root + "/signin"
-		if r.Method != http.MethodPost {
-			to += "?next=" + url.QueryEscape(r.URL.RequestURI())
+		to := layout.AddressOf(r).Root + "/signin?next=" + url.QueryEscape(r.URL.RequestURI())
+		if r.Method == http.MethodPost {
+			to += "&" + droppedParam
 		}
 
 		for _, name := range []string{"WWW-Authenticate", "Content-Length", "Content-Type", "Content-Encoding"} {

@@ -20,6 +20,7 @@ type signInPage struct {
 	Next      string
 	Problem   string
 	SignedOut bool
+	Dropped   bool // true if a form has arrived without a session
 	Outage    bool // true if signing in is temporarily unavailable
 	Pasted    bool // true if the user tried to sign in by pasting a token
 }
@@ -73,11 +74,13 @@ func (p *Pages) provider(issuer string) *oidc.Provider {
 // follow a form submission, including the provider's.
 func (p *Pages) showSignIn(w http.ResponseWriter, r *http.Request) error {
 	q := r.URL.Query()
-	page := signInPage{Next: redirectTarget(q.Get("next")), SignedOut: q.Has("out")}
+	page := signInPage{Next: redirectTarget(q.Get("next")), SignedOut: q.Has("out"), Dropped: q.Has(droppedParam)}
 	provider := p.provider(q.Get("with"))
 	if provider == nil {
 		reader, err := p.config.Access.Reader(r)
 		switch {
+		case page.Dropped:
+			// Show the notice even if another tab has signed in meanwhile.
 		case err == nil && (reader.Session || q.Has("basic")):
 			layout.Redirect(w, r, page.Next)
 			return nil
