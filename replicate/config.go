@@ -2,6 +2,7 @@ package replicate
 
 import (
 	"cmp"
+	"context"
 	"log/slog"
 	"time"
 
@@ -79,6 +80,9 @@ type Config struct {
 	// automatically, and membership changes do not check for blobs.
 	Complete func(id string) (seq int64, ok bool)
 	Voters   int // the desired number of voters; default 3
+	// OnVoteChange, if not nil, is called on the leader after it has promoted or demoted a node by
+	// itself. Other changes of members wait until it returns.
+	OnVoteChange func(ctx context.Context, node catalog.Peer, isVoter bool)
 
 	// OnRefused is called once, on its own goroutine, when the cluster rejects this node
 	// permanently: it was removed, its directory is a copy, or its name is taken. Reads continue.

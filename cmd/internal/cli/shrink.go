@@ -43,7 +43,7 @@ func clusterShrinkCommand() *cobra.Command {
 	c := client.Flags(cmd)
 	s.view = c.View
 	s.change = func(ctx context.Context, verb, id string) error {
-		_, err := api.ChangeMembers.Call(ctx, c, api.MemberChange{Verb: verb, ID: id})
+		_, err := api.ChangeMembers.Call(ctx, c, api.MemberChange{Verb: verb, ID: id, By: client.Actor()})
 		return err
 	}
 	return cmd

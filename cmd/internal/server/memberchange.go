@@ -23,13 +23,18 @@ func (o operator) changeMembers(r api.Request, change api.MemberChange) ([]byte,
 	}
 
 	o.n.log.Info("an operator is changing the members", "change", change.Verb, "node", change.ID, "from", r.RemoteAddr)
+	audited := func(apply func() error) error { return o.n.membership.Audited(ctx, change.By, change.ID, apply) }
 	switch change.Verb {
 	case "promote":
-		err = replica.Membership.Promote(ctx, change.ID)
+		err = audited(func() error { return replica.Membership.Promote(ctx, change.ID) })
 	case "demote":
-		err = replica.Membership.Demote(ctx, change.ID)
+		err = audited(func() error { return replica.Membership.Demote(ctx, change.ID) })
 	case "remove":
-		removed, err := o.remove(ctx, change)
+		var removed api.MemberRemoved
+		err := audited(func() (err error) {
+			removed, err = o.remove(ctx, change)
+			return err
+		})
 		if err != nil {
 			return nil, err
 		}

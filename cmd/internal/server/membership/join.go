@@ -11,6 +11,7 @@ import (
 
 	"modmirror/mirror/base/task"
 	"modmirror/replicate"
+	"modmirror/replicate/catalog"
 	"modmirror/replicate/cluster"
 	"modmirror/replicate/peer"
 )
@@ -219,7 +220,13 @@ func (m *Membership) Join(ctx context.Context, h peer.Hello) error {
 	}
 
 	m.config.Log.Info("a node is joining", "node", h.Node, "name", h.Name, "address", h.Address)
-	err := m.config.Replica.Load().Membership.Join(ctx, replicate.Member{ID: h.Node, Address: h.Address})
+	replica := m.config.Replica.Load()
+	isNew := !slices.ContainsFunc(replica.Table.Members(), func(o replicate.Member) bool { return o.ID == h.Node })
+	err := replica.Membership.Join(ctx, replicate.Member{ID: h.Node, Address: h.Address})
+	if err == nil && isNew {
+		m.auditOwnChange(ctx, catalog.ActionNodeAdd, catalog.Peer{ID: h.Node, Name: h.Name, Address: h.Address},
+			"it has joined with the cluster token")
+	}
 	if err != nil {
 		for _, o := range m.config.Members.Others() {
 			if o.Address == h.Address && o.ID != h.Node {

@@ -21,6 +21,7 @@ func (m *Membership) ConfigureCatalog(c *replicate.Config) {
 	c.IsProduction = !m.config.Settings.Bucket.ReadOnly
 	c.Complete = m.completeSeq
 	c.Priority = m.priority
+	c.OnVoteChange = m.auditVoteChange
 	c.OnRefused = m.onRefused
 	c.OnFailover = m.config.Members.LeaderFailed
 	c.OnCounted = func(self catalog.Peer) { m.selfEntry.Store(&self) }
