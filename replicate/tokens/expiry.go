@@ -85,6 +85,15 @@ func (e *Expiry) Warns(t catalog.Token, now time.Time) bool {
 	return expiresSoon(t, now) && (now.Sub(t.Used) < inUseFor || e.access.HasUnrecordedUse(t.ID()))
 }
 
+// LastUse returns the day on which t was last used, including the uses on this node that the catalog
+// has not recorded yet.
+func (e *Expiry) LastUse(t catalog.Token) time.Time {
+	if e.access.HasUnrecordedUse(t.ID()) {
+		return e.catalog.Now().UTC().Truncate(24 * time.Hour)
+	}
+	return t.Used
+}
+
 func expiresSoon(t catalog.Token, now time.Time) bool {
 	return t.Kind != catalog.Session && t.Expired(now.Add(warnBefore))
 }

@@ -86,11 +86,14 @@ func (e Edge) String() string {
 	return text + ", hit rate " + e.HitRate()
 }
 
+// UnreachableEdge says what an edge does while it lacks a change, and what to do about that.
+const UnreachableEdge = "it keeps its old rules and tokens, and can serve its stored modules, private ones included, " +
+	"until it reaches this mirror again: run modmirror status there, and repair its link or stop it"
+
 // SilenceAdvice says what it means that e has missed a change, and what to do. It is for an edge of
 // which some or all instances are silent.
 func (e Edge) SilenceAdvice() string {
-	const effect = "it keeps its old rules and tokens until it reaches this mirror again: " +
-		"run modmirror status there, and repair its link or stop it."
+	const effect = UnreachableEdge + "."
 	if e.Running > 0 {
 		return fmt.Sprintf("%d of the %d edges with this token did not confirm it. If such an edge is running, %s "+
 			"One that is gone is forgotten after an hour.", e.Silent, e.Silent+e.Running, effect)

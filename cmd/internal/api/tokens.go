@@ -147,7 +147,7 @@ type Token struct {
 	Used    time.Time `json:"used,omitzero"`     // day of last use; zero if never used
 	Current bool      `json:"current,omitempty"` // this request was made with the token
 
-	Warnings []string `json:"warnings,omitempty"` // set only when a token is created or edited
+	Warnings []string `json:"warnings,omitempty"` // set only when a token is created, edited or revoked
 	// Key is the cluster's public key. It is set only when an edge's token is created or rotated.
 	Key string `json:"key,omitempty"`
 	// Made is like [PersonRevoked.Made], for the holder of an admin token. Only a revocation sets it.

@@ -24,10 +24,7 @@ The same holds for a running edge that does not confirm the change within 10 sec
 // there are any. It is for changes that restrict access, which they may still grant.
 func requireConfirmed(w io.Writer, c api.Confirmation) error {
 	printUnconfirmed(w, c.Unconfirmed)
-	for _, e := range c.SilentEdges {
-		fmt.Fprintf(w, "warning: edge %s does not have this change yet: %s\n",
-			printable.Text(e.Name), printable.Text(e.SilenceAdvice()))
-	}
+	printSilentEdges(w, c.SilentEdges)
 
 	const format = "the change is committed, but not yet in force on %s; do not repeat it, but wait until %s"
 	var nodesErr, edgesErr error
@@ -38,4 +35,11 @@ func requireConfirmed(w io.Writer, c api.Confirmation) error {
 		edgesErr = fmt.Errorf(format, units.Count(n, "edge"), "modmirror status shows no silent edge")
 	}
 	return errors.Join(nodesErr, edgesErr)
+}
+
+func printSilentEdges(w io.Writer, edges []api.Edge) {
+	for _, e := range edges {
+		fmt.Fprintf(w, "warning: edge %s does not have this change yet: %s\n",
+			printable.Text(e.Name), printable.Text(e.SilenceAdvice()))
+	}
 }

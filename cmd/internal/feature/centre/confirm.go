@@ -28,7 +28,7 @@ const (
 func (s *Server) Silent(ctx context.Context) []api.Edge { return s.SilentAfterRotation(ctx, "") }
 
 // SilentAfterRotation is like [Server.Silent]. The edges with the rotated token can no longer poll, so
-// they need not confirm the change. They are returned only if they were silent before it.
+// they confirm the change in another way; see lockout.go.
 func (s *Server) SilentAfterRotation(ctx context.Context, rotated string) []api.Edge {
 	ctx = context.WithoutCancel(ctx) // after a cancellation, there would seem to be no edges
 	began := time.Now()
@@ -53,6 +53,12 @@ func (s *Server) SilentAfterRotation(ctx context.Context, rotated string) []api.
 			return silent
 		}
 	}
+}
+
+// KnownSilent returns the edge with the named token if it is silent already. It does not wait for a
+// confirmation.
+func (s *Server) KnownSilent(ctx context.Context, token string) []api.Edge {
+	return slices.DeleteFunc(s.List(ctx), func(e api.Edge) bool { return e.Name != token || !hasSilentInstance(e) })
 }
 
 func hasSilentInstance(e api.Edge) bool { return e.Silent > 0 || e.State == api.EdgeSilent }

@@ -57,6 +57,7 @@ func (s Tokens) tokensOf(r api.Request, stored []catalog.Token) []api.Token {
 		// Show the rights that the token has under the current access rules. The error is ignored,
 		// so that a token that no longer matches any rule is still listed, with no rights.
 		t, _ = s.People.Current(t)
+		t.Used = s.Expiry.LastUse(t)
 		all = append(all, s.tokenOf(r, t))
 	}
 	return all
@@ -264,6 +265,11 @@ func (s Tokens) RevokeToken(r api.Request, q api.Revocation) (api.Token, error) 
 	}
 
 	revoked := s.tokenOf(r, t)
+	if t.Edge && t.Kind == catalog.CI && !t.Used.IsZero() {
+		// A revocation also retires an edge that is gone, so it cannot wait for that edge.
+		revoked.Warnings = []string{"edge " + t.Name + " does not confirm the revocation of its own token. " +
+			"If it is running and unreachable, " + api.UnreachableEdge + "."}
+	}
 	if t.Admin {
 		ciTokens, err := s.Raft.Replica.Catalog.Tokens(r.Context())
 		if err != nil {
