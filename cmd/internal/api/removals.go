@@ -89,6 +89,8 @@ func (q Removal) Parse() (artifact.Removal, error) {
 			toolchain)
 	case err == nil:
 		r.Module = mv
+	case q.Version == "":
+		return r, fmt.Errorf("%.100q has no version: want MODULE@VERSION, such as example.com/m@v1.2.3", q.Module)
 	case strings.ContainsAny(q.Version, "<>=|, *") || strings.Count(q.Version, ".") < 2:
 		return r, fmt.Errorf("%.100q is not an exact version, such as v1.2.3; to refuse several, use a deny rule",
 			q.Version)

@@ -36,6 +36,10 @@ func showAudit(v *pageState) error {
 		return err
 	}
 
+	if len(rows) == 0 && q.Actor != "" {
+		v.addNotice(layout.Note, "Actor needs a full name, such as ada@example.com. To search for a part of one, use Text.")
+	}
+
 	slices.Reverse(rows)
 	hasNewer, hasOlder := q.Before != "", q.After != ""
 	if len(rows) > auditRows && q.After != "" {

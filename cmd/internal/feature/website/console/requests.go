@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"modmirror/cmd/internal/api"
+	"modmirror/mirror/web/layout"
 )
 
 // requestsPage holds the data for the "requests" template.
@@ -38,7 +39,7 @@ func listRequests(v *pageState, q api.RequestQuery) error {
 	}
 
 	v.warn(list.Warnings)
-	page := requestsPage{RequestList: list, Summary: list.Summary(q)}
+	page := requestsPage{RequestList: list, Summary: layout.ReadableName(list.Summary(q))}
 	slices.Reverse(page.Requests)
 	page.Requests = firstRows(v, page.Requests, "requests")
 	v.Data = page

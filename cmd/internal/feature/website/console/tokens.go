@@ -38,14 +38,27 @@ func showTokens(v *pageState) error {
 			return err
 		}
 	}
-	all = slices.DeleteFunc(all, func(t api.Token) bool {
-		return !v.matches(slices.Concat(t.Read, t.Publish, []string{t.ID, t.Name, t.Label})...)
-	})
+	all = slices.DeleteFunc(all, func(t api.Token) bool { return !v.matches(searchedTexts(t)...) })
 	// Sorting by kind puts the CI tokens first.
 	slices.SortStableFunc(all, func(a, b api.Token) int { return strings.Compare(a.Kind, b.Kind) })
 
 	v.Data = tokensPage{Tokens: firstRows(v, all, "token list"), People: slices.Compact(people)}
 	return nil
+}
+
+// searchedTexts returns the texts in which the filter looks: the names and permissions in a token's row.
+func searchedTexts(t api.Token) []string {
+	texts := slices.Concat([]string{t.ID, t.Name, t.Label}, t.Read, t.Publish)
+	if t.Admin {
+		texts = append(texts, "admin")
+	}
+	if t.Edge {
+		texts = append(texts, "edge")
+	}
+	if len(t.Publish) > 0 {
+		texts = append(texts, "publishes")
+	}
+	return texts
 }
 
 // secondsField parses a form field as a duration, and returns it in seconds. zeroWord is the input
@@ -175,6 +188,7 @@ func revoke(v *pageState) error {
 		if err == nil {
 			v.showSuccess(t.Confirmation, "You have revoked %s.", what)
 			v.adviseTrace(layout.ReadableName(t.Name))
+			v.warn(t.Warnings)
 			v.warnOfMadeTokens("Its holder", t.Made)
 		}
 		return err
