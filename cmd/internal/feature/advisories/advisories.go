@@ -26,6 +26,9 @@ type Config struct {
 	CheckSpace func(need int64) error       // an error prevents a write to the disk
 	Alarm      func(format string, args ...any)
 	Log        *slog.Logger
+
+	// IsSecretAtPrimary, if not nil, recognizes the private modules for which an edge has no entry.
+	IsSecretAtPrimary func(modulePath string) bool
 }
 
 // Feeds holds this node's copies of the feeds.

@@ -57,6 +57,9 @@ func (f *Feeds) rights(mayRead func(modulePath string) bool, lacksRequiredLogin 
 		if entry := f.config.Private.Of(modulePath); entry != nil {
 			isOpen = entry.Public || entry.Anyone && !lacksRequiredLogin
 		}
+		if isOpen && f.config.IsSecretAtPrimary != nil {
+			isOpen = !f.config.IsSecretAtPrimary(modulePath)
+		}
 		return !isOpen && (mayRead == nil || !mayRead(modulePath))
 	}
 	return advisory.Rights{OnlyGo: lacksRequiredLogin, Hides: hides}
