@@ -47,6 +47,8 @@ type Rules struct {
 	RequireLogin bool            `json:"requireLogin,omitzero"`
 	// Withheld stands for the bare patterns, which Private omits.
 	Withheld []names.Fingerprint `json:"withheld,omitempty"`
+	// Corrections makes Withheld exact for the modules in the feeds; see [Rules.IsSecret].
+	Corrections *Corrections `json:"corrections,omitempty"`
 
 	Databases    []string      `json:"databases,omitempty"`    // verifier keys of public checksum databases
 	OwnDatabases []OwnDatabase `json:"ownDatabases,omitempty"` // the oldest first
