@@ -45,11 +45,14 @@ func (s Waivers) Approve(r api.Request, q api.WaiverDecision) (api.Waiver, error
 	s.notify("waiver approved", request)
 
 	// The approval is already committed, so a failure of this check must not fail the request.
-	remainingRules, _ := s.refusingRules(ctx, request.Module)
+	remainingRules, err := s.refusingRules(ctx, request.Module)
 	if len(remainingRules) > 0 {
 		waiver.State = api.WaiverOverruled
 		waiver.Warnings = []string{fmt.Sprintf("%s is still refused by: %s; that needs a new request",
 			request.Module, strings.Join(remainingRules, ", "))}
+	} else if err != nil {
+		waiver.Warnings = []string{fmt.Sprintf("%s may still be refused: %s",
+			request.Module, artifact.PublicText(err, artifact.MaxReason))}
 	}
 	return waiver, nil
 }
@@ -118,7 +121,7 @@ func (s Waivers) Decline(r api.Request, q api.WaiverDecision) (api.Waiver, error
 	s.notify("waiver declined", request)
 
 	waiver := s.view(request, rules)
-	s.warnIfWaived(&waiver, rules)
+	s.warnIfWaived(r.Context(), &waiver, rules)
 	return waiver, nil
 }
 

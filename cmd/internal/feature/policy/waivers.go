@@ -66,7 +66,7 @@ func (s Waivers) List(r api.Request, _ api.None) ([]api.Waiver, error) {
 		if r.Caller.Admin || w.Owner == r.Caller.Name {
 			waiver := s.view(w, rules)
 			if w.IsOpen() {
-				s.warnIfWaived(&waiver, rules)
+				s.warnIfWaived(ctx, &waiver, rules)
 			}
 			if err := s.markIfOverruled(ctx, &waiver); err != nil {
 				return nil, err
@@ -115,12 +115,24 @@ func (s Waivers) view(req catalog.Waiver, rules *policy.Policy) api.Waiver {
 }
 
 // warnIfWaived adds a warning to an open or declined request if another waiver has the same effect.
-func (s Waivers) warnIfWaived(request *api.Waiver, rules *policy.Policy) {
+// The request names the rules of its time, so only the guard knows whether the version is allowed.
+func (s Waivers) warnIfWaived(ctx context.Context, request *api.Waiver, rules *policy.Policy) {
 	mv := module.Version{Path: request.Module, Version: request.Version}
-	if rules.Waives(mv, request.Rules, s.Policies.Now()) {
-		request.Warnings = append(request.Warnings,
-			"another waiver is in force, so these rules do not refuse "+mv.String()+" now; see modmirror policy show")
+	if !rules.Waives(mv, request.Rules, s.Policies.Now()) {
+		return
 	}
+
+	refusals, err := s.Policies.guard.Refusals(ctx, mv, localOnly)
+	var warning string
+	switch {
+	case guard.IsRefusal(err), err == nil && len(refusals) > 0:
+		warning = mv.String() + " is refused by a removal, or by a rule that is new or has changed since this request"
+	case err != nil:
+		warning = "another waiver covers the rules of this request, but other rules may refuse " + mv.String()
+	default:
+		warning = "another waiver is in force, so these rules do not refuse " + mv.String() + " now"
+	}
+	request.Warnings = append(request.Warnings, warning+"; see modmirror policy show")
 }
 
 // markIfOverruled sets the state of an approved waiver to [api.WaiverOverruled] if its version is
