@@ -286,3 +286,43 @@ func TestAdminPages(t *testing.T) {
 		z.awaitAll()
 	})
 }
+
+func TestWaiversNeverCallARefusedVersionAllowed(t *testing.T) {
+	const allowed, refused = "do not refuse", "is refused by a removal, or by a rule"
+	for name, tt := range map[string]struct{ route, form string }{
+		"the rule is edited": {"POST /admin/policy/apply", "reason: see SEC-1}"},
+		"a rule is added":    {"POST /admin/policy/apply", "reason: old}\n- {deny: example.com/m0}"},
+		"it is removed":      {"POST /admin/removals/change", "target=example.com/m0@v1.0.0|reason=leak|confirmed=1"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inZones(t, 1, nil, func(z *zones) {
+				z.sleep(30 * time.Second) // for the feature level
+				m := z.add("m", 1, 1000)[0]
+				boss, dev := z.visitor("boss", true, z.nodes[0]), z.visitor("dev", false, z.nodes[0])
+				boss.want(200, "POST /admin/policy/apply", boss.reviewed("replaces=0|text=rules:\n- {deny: example.com, reason: old}\n"))
+				open := dev.ask(m)
+				boss.want(200, "POST /admin/waivers/approve", "id="+boss.ask(m)+"|until=14d", allowed)
+
+				form := tt.form
+				if tt.route == "POST /admin/policy/apply" {
+					var current api.Policy
+					_ = json.Unmarshal([]byte(boss.want(200, "GET /v1/policy", "")), &current) // an empty text fails below
+					form = boss.reviewed("replaces=2|text=" + strings.Replace(current.Text, "reason: old}", tt.form, 1))
+				}
+				boss.want(200, tt.route, form)
+				dev.want(403, "GET "+harness.ArtifactPath(m, artifact.Zip), "")
+
+				for _, body := range []string{
+					boss.want(200, "GET /admin/waivers", "", refused),
+					dev.want(200, "GET /v1/waivers", "", refused),
+					boss.want(200, "POST /admin/waivers/decline", "id="+open+"|reason=no", refused),
+				} {
+					if strings.Contains(body, allowed) {
+						z.t.Errorf("the version is refused, but the response is:\n%s", body)
+					}
+				}
+				z.awaitAll()
+			})
+		})
+	}
+}

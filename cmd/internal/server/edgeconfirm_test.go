@@ -100,7 +100,10 @@ func TestChangeIsInForceAtAnEdgeWhenItsRequestReturns(t *testing.T) {
 		wantAccess(artifact.ErrLogin)
 
 		_, hash := api.NewSecret("edge")
-		admin.wantConfirmed(api.RotateToken.Spec, fmt.Sprintf(`{"name":"edge","hash":%q}`, hash), 0, soon)
+		admin.wantConfirmed(api.RotateToken.Spec, fmt.Sprintf(`{"name":"edge","hash":%q}`, hash), 0, 2*soon)
+		if status := edge.serving().n.reporter.status(s.t.Context()).Centre; !status.Revoked {
+			s.t.Errorf("after the rotation of its token, the edge has the status %+v, want it revoked", status)
+		}
 		wantEdgeState(s.t, s.a2, api.EdgeSilent)
 	})
 }
@@ -119,13 +122,61 @@ func TestEdgeWhoseLinkHasJustBrokenIsSilentUntilItConfirms(t *testing.T) {
 	})
 }
 
-func TestRotationOfItsOwnTokenNamesASilentEdge(t *testing.T) {
-	withRequestSite(t, "", func(s *requestSite) {
-		s.setLinkCut(s.edgeOf(s.a1), s.a1, true)
-		time.Sleep(2 * time.Minute)
+func TestRotationOfItsOwnTokenNamesAnUnreachableEdge(t *testing.T) {
+	for name, tt := range map[string]struct {
+		cutFor          time.Duration // zero if the link works
+		overlap, silent int
+		within          time.Duration
+	}{
+		"the link has just broken":     {cutFor: time.Millisecond, silent: 1, within: 12 * time.Second},
+		"the link broke long ago":      {cutFor: 2 * time.Minute, silent: 1, within: 12 * time.Second},
+		"an overlap, and no link":      {cutFor: 2 * time.Minute, overlap: 3600, silent: 1, within: time.Second},
+		"an overlap, and a valid link": {overlap: 3600, within: time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withRequestSite(t, "", func(s *requestSite) {
+				s.setLinkCut(s.edgeOf(s.a1), s.a1, tt.cutFor > 0)
+				time.Sleep(tt.cutFor)
 
+				_, hash := api.NewSecret("edge")
+				rotation := fmt.Sprintf(`{"name":"edge","hash":%q,"overlap":%d}`, hash, tt.overlap)
+				s.adminAt(s.a2).wantConfirmed(api.RotateToken.Spec, rotation, tt.silent, tt.within)
+			})
+		})
+	}
+}
+
+// Such an edge still serves public modules, and gets no new rules.
+func TestLockedOutEdgeConfirmsNoOtherChange(t *testing.T) {
+	withRequestSite(t, "", func(s *requestSite) {
+		s.edgeOf(s.a1)
+		admin := s.adminAt(s.a2)
 		_, hash := api.NewSecret("edge")
-		s.adminAt(s.a2).wantConfirmed(api.RotateToken.Spec, fmt.Sprintf(`{"name":"edge","hash":%q}`, hash), 1, 12*time.Second)
+		admin.wantConfirmed(api.RotateToken.Spec, fmt.Sprintf(`{"name":"edge","hash":%q}`, hash), 0, 4*time.Second)
+		admin.wantConfirmed(api.Remove.Spec, `{"module":"example.com/m","version":"v1.0.0","reason":"x"}`, 1, 12*time.Second)
+	})
+}
+
+func TestRevokedEdgeTokenGetsNoAllClear(t *testing.T) {
+	withRequestSite(t, "", func(s *requestSite) {
+		const omitted = "with an edge's own token are omitted"
+		admin := s.adminAt(s.a2)
+		hasNote := func(path string) bool { return strings.Contains(admin.want(http.StatusOK, "GET "+path, ""), omitted) }
+		if hasNote("/v1/who") {
+			s.t.Error("a mirror that never had an edge has the note about edges")
+		}
+
+		s.edgeOf(s.a1)
+		visitor{t: s.t, node: s.a1, secret: s.ci}.want(http.StatusOK, "GET "+zipPath(s.release("example.com/m", kib).Version), "")
+		admin.want(http.StatusOK, "POST /admin/tokens/revoke", "token=edge|confirmed=1", "can serve its stored modules")
+
+		for _, route := range []string{"/v1/who", "/who", "/admin/ledger"} {
+			for query, want := range map[string]bool{"?q=example.com/m": true, "?client=edge": true, "?client=ci": false} {
+				if got := hasNote(route + query); got != want {
+					s.t.Errorf("%s%s has the note: %v, want %v", route, query, got, want)
+				}
+			}
+		}
 	})
 }
 

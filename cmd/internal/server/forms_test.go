@@ -2,6 +2,7 @@ package server
 
 import (
 	"encoding/json"
+	"errors"
 	"maps"
 	"net/http/httptest"
 	"net/url"
@@ -221,6 +222,8 @@ func TestRevokingAMistypedNameClaimsNothing(t *testing.T) {
 		boss.want(403, revoke, "token=nothing", "there is no token")
 		boss.want(400, revoke, withHidden(boss.want(200, revoke, "person=boss"), "person=boss|confirmed=1"), "is a CI token")
 		boss.wantToken(200, token)
+		z.wantAudits(catalog.ActionTokenRevoke, "", 0)
+		z.wantAudits(catalog.ActionSignInCancel, "nothing was revoked, because person boss had", 1)
 
 		// The question of a node of 0.12.0 does not note that the name has no tokens.
 		other := withHidden(boss.want(200, revoke, "token=boss"), "person=nobody@example.com|confirmed=1")
@@ -238,6 +241,93 @@ func TestRevokingAMistypedNameClaimsNothing(t *testing.T) {
 		page := boss.want(409, revoke, mistyped[1], "matched nothing when you opened the form")
 		boss.wantToken(200, token)
 		boss.want(200, revoke, withHidden(page, "person=dev@example.co|confirmed=1"), "You have revoked")
+		z.awaitAll()
+	})
+}
+
+func TestRevokingAPersonWithoutTokensEndsASignInInProgress(t *testing.T) {
+	inZones(t, 1, nil, func(z *zones) {
+		z.sleep(30 * time.Second) // for the feature level
+		boss, began := z.visitor("boss", true, z.nodes[0]), time.Now()
+		signIn := func(name string, began time.Time) error {
+			_, _, err := z.nodes[1].serving().n.logins.People.SignIn(z.t.Context(), tokens.Identity{Name: name, Began: began}, "browser")
+			return err
+		}
+
+		z.sleep(time.Second)
+		boss.want(200, api.RevokePerson.Pattern(), `{"person":"dev@example.com"}`, `"revoked": []`)
+		z.wantAudits(catalog.ActionTokenRevoke, "", 0)
+		z.sleep(time.Second)
+
+		if err := signIn("dev@example.com", began); !errors.Is(err, artifact.ErrPolicy) {
+			z.t.Errorf("the sign-in in progress: got %v, want a refusal", err)
+		}
+		z.sleep(time.Second)
+		boss.want(200, "GET /v1/tokens?person=dev@example.com", "", "[]")
+
+		if err := errors.Join(signIn("dev@example.co", began), signIn("dev@example.com", time.Now())); err != nil {
+			z.t.Errorf("another person, and a later sign-in: %v", err)
+		}
+
+		// The revoking node need not have applied that session yet.
+		boss.at(z.nodes[2]).want(200, api.RevokePerson.Pattern(), `{"person":"dev@example.com"}`, `"session"`)
+		z.wantAudits(catalog.ActionTokenRevoke, "dev@example.com: all tokens and sessions", 1)
+		z.awaitAll()
+	})
+}
+
+func TestEachFormWithoutASessionSaysThatNothingChanged(t *testing.T) {
+	requireLogin := func(n *simNode) { n.extra = []string{"--require-login"} }
+	inZones(t, 1, requireLogin, func(z *zones) {
+		z.sleep(30 * time.Second) // for the feature level
+		pasted := z.visitor("boss", true, z.nodes[0])
+		session := pasted.signedIn()
+		session.want(303, "POST /signout", "")
+		browser := session.with(append(session.header, "Accept", "text/html")...)
+
+		for _, path := range []string{
+			"/admin/tokens/revoke", "/admin/tokens/rotate", "/admin/removals/change", "/admin/waivers/approve",
+			"/admin/waivers/decline", "/account", "/device", "/modules/example.com/m", "/diff/example.com/m",
+			"/refused/example.com/m@v1.0.0",
+		} {
+			location := browser.want(303, "POST "+path, "token=boss|confirmed=1", "/signin?next="+url.QueryEscape(path))
+			browser.want(200, "GET "+location, "", "nothing was changed")
+			pasted.signedIn().want(200, "GET "+location, "", "nothing was changed") // as after a sign-in in another tab
+		}
+		pasted.signedIn().want(200, "GET /admin/tokens/revoke", "", "boss")
+
+		location := browser.want(303, "GET /admin/tokens", "")
+		if page := browser.want(200, "GET "+location, ""); strings.Contains(page, "nothing was changed") {
+			z.t.Error("a link has led to the notice about a form")
+		}
+		z.awaitAll()
+	})
+}
+
+func TestAdminPagesExplainWhatTheyFind(t *testing.T) {
+	inZones(t, 1, nil, func(z *zones) {
+		z.sleep(30 * time.Second) // for the feature level
+		boss, dev := z.visitor("boss", true, z.nodes[0]), z.visitor("dev", false, z.nodes[0])
+		_, token := signedIn(z, z.nodes[0], tokens.Identity{Name: "sean.o'brien"})
+		rowsOf := func(filter string) string {
+			_, rows, _ := strings.Cut(boss.want(200, "GET /admin/tokens?q="+filter, "", "modmirror token edit"), "<tbody>")
+			return rows
+		}
+
+		if rows := rowsOf("admin"); !strings.Contains(rows, "boss") || strings.Contains(rows, "dev") {
+			z.t.Errorf("the filter admin gives the rows\n%s\nwant only that of boss", rows)
+		}
+		before := rowsOf("dev")
+		dev.want(200, "GET /v1/me", "")
+		if after := rowsOf("dev"); !strings.Contains(before, "not yet") || strings.Contains(after, "not yet") {
+			z.t.Errorf("the row of a token before and after its first use:\n%s\n%s", before, after)
+		}
+
+		visitor{t: z.t, node: z.nodes[0], secret: token}.want(200, "GET /requests", "", "sean.o'brien waited")
+		for _, search := range []string{"/admin/audit?actor=", "/admin/ledger?client=", "/admin/requests?client=", "/who?client="} {
+			boss.want(200, "GET "+search+"sean", "", "full name")
+		}
+		boss.want(400, "POST /admin/removals/change", "target=example.com/m|reason=leak", "want MODULE@VERSION")
 		z.awaitAll()
 	})
 }
@@ -371,7 +461,6 @@ func TestDraftOutlastsItsSession(t *testing.T) {
 		browser.want(403, refused, "reason="+reason, "Your session has ended", reason, "next=/account")
 		browser.want(303, refused, "check=1", "/signin")
 
-		browser.want(303, "POST /admin/tokens/revoke", "token=boss|confirmed=1", "/signin")
 		visitor{t: z.t, node: z.nodes[1]}.want(401, "POST /admin/policy/apply", form)
 
 		fromElsewhere := browser.with("Accept", "text/html", "Sec-Fetch-Site", "cross-site")
