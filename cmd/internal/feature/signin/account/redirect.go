@@ -39,6 +39,9 @@ func (w *redirector) WriteHeader(status int) {
 		to := layout.AddressOf(r).Root + "/signin?next=" + url.QueryEscape(r.URL.RequestURI())
 		if r.Method == http.MethodPost {
 			to += "&" + droppedParam
+			// With an unread body, HTTP/2 resets the stream, and some clients then drop the response.
+			// A malformed form gets the same redirect.
+			_, _ = layout.ReadForm(w.ResponseWriter, r, maxForm)
 		}
 
 		for _, name := range []string{"WWW-Authenticate", "Content-Length", "Content-Type", "Content-Encoding"} {
