@@ -14,8 +14,8 @@ import (
 // candidates are ranked, by the longer log and then by the lower id, and three rules apply:
 //
 //  1. A follower responds to a candidate only once it has heard from the leader, or has given it up.
-//  2. A candidate refuses a rival of lower rank, unless that rival has refused it. An older release
-//     does that, because it lacks the first rule.
+//  2. A candidate refuses a rival of lower rank, unless that rival has refused it. Otherwise two
+//     candidates could refuse each other.
 //  3. A candidate that has met a rival of higher rank discards its own pre-votes. With five voters,
 //     it could otherwise win without that rival.
 //

@@ -77,6 +77,12 @@ If LAST USE may be out of date, such as when a node is down, list says why and e
 			return config.Errorf("%v", err)
 		}
 
+		if *since != "" {
+			if err := refuseOldMirror(cmd, target); err != nil {
+				return err
+			}
+		}
+
 		list, err := listModules(cmd.Context(), target, query)
 		if err != nil {
 			return err
@@ -133,10 +139,6 @@ func listModules(ctx context.Context, from api.Transport, query api.ModuleQuery)
 		}
 
 		if query.Since != "" {
-			if page.Since.IsZero() {
-				return all, errors.New("the node runs an older release, which ignores --since; " +
-					"upgrade it, or name an upgraded node with --server")
-			}
 			all.Since, query.Since = page.Since, page.Since.Format(time.RFC3339Nano) // the same period for all pages
 		}
 

@@ -30,11 +30,3 @@ func TestListSinceShowsTheDay(t *testing.T) {
 		t.Errorf("got %q, %v, want %q", got, err, want)
 	}
 }
-
-func TestListSinceFailsAtANodeThatIgnoresIt(t *testing.T) {
-	const page = `{"modules": [{"module": "example.com/m", "version": "v1.0.0"}]}`
-	_, err := listModules(t.Context(), fixedResponse(page), api.ModuleQuery{Since: "7d"})
-	if err == nil || !strings.Contains(err.Error(), "ignores --since") {
-		t.Errorf("got %v, want an error about the older release", err)
-	}
-}

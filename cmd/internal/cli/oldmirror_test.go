@@ -12,6 +12,8 @@ func TestOldMirrorIsRefusedOnItsClientPort(t *testing.T) {
 	commands := [][]string{
 		{"audit", "--action", "remove"},
 		{"token", "add", "ci", "--publish", "example.com/m"},
+		{"list", "--since", "7d"},
+		{"policy", "apply", "--keep-waivers", configFileWith(t, "rules: []")},
 		{"who", "example.com/**"},
 		{"affected", "GO-2024-2687"},
 	}

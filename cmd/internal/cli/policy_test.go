@@ -7,8 +7,6 @@ import (
 	"testing"
 
 	"modmirror/cmd/internal/api"
-	"modmirror/replicate"
-	"modmirror/replicate/cluster"
 )
 
 func TestPolicyApplyReplacesOnlyTheNamedVersion(t *testing.T) {
@@ -29,22 +27,4 @@ func TestPolicyApplyReplacesOnlyTheNamedVersion(t *testing.T) {
 	wantOutput(t, commandAt(t, unchanged, apply+" --replaces 6"), 1, "version 7 is in force, not 6")
 
 	wantOutput(t, commandAt(t, mirrorThatSends(t, api.Policy{}), "policy show"), 0, "^policy 0")
-}
-
-func TestKeepWaiversIsNotSentToAnOlderRelease(t *testing.T) {
-	apply := "policy apply --keep-waivers " + configFileWith(t, "rules: []")
-	for name, tt := range map[string]struct {
-		level replicate.Level
-		exit  int
-		want  string
-	}{
-		"this node is older":  {replicate.Level{Now: 24, Newest: 24}, 1, "older release"},
-		"a peer is older":     {replicate.Level{Now: 24, Newest: 25, Waits: []string{"b"}}, 1, "older release"},
-		"the rollback window": {replicate.Level{Now: 24, Newest: 25}, 0, "is in force"},
-		"a later upgrade":     {replicate.Level{Now: 25, Newest: 26, Waits: []string{"b"}}, 0, "is in force"},
-	} {
-		t.Run(name, func(t *testing.T) {
-			wantOutput(t, commandAt(t, mirrorThatSends(t, cluster.View{Level: tt.level}), apply), tt.exit, tt.want)
-		})
-	}
 }

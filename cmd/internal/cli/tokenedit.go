@@ -42,10 +42,6 @@ empty value clears it. The logins that were made with the token get the same per
 		}
 
 		edited, err := api.EditToken.Call(cmd.Context(), admin, req)
-		if errors.As(err, new(client.NotFoundError)) {
-			return errors.New("nothing has changed: the node is still starting, or it runs an older release; " +
-				"this command needs an upgrade of every node, and then modmirror cluster finalize")
-		}
 		if err != nil {
 			return err
 		}

@@ -340,7 +340,7 @@ func TestOnlyTheReviewedPolicyIsApplied(t *testing.T) {
 		const apply, edit = "POST /admin/policy/apply", "|text=rules:\r\n- deny: example.org\r\n"
 		first := boss.reviewed("replaces=0|text=rules: [{deny: example.com}]")
 		review := boss.at(z.nodes[1]).want(409, apply, first+edit, "Nothing was applied", "+- deny: example.org")
-		boss.want(409, apply, "replaces=0"+edit, "Nothing was applied", "does not say which draft")
+		boss.want(409, apply, "replaces=0"+edit, "Nothing was applied")
 		boss.want(400, apply, first+"|text=rules: <i>", "Nothing was applied", "rules: <i>")
 		boss.want(200, "GET /admin/policy", "", "No policy was applied yet")
 

@@ -67,8 +67,7 @@ func openLeftovers(s *store.Store, clock func() time.Time, log *slog.Logger) *le
 		}
 	}
 
-	// An older release kept the ages in this directory. Delete it, so that a downgrade cannot pick
-	// up outdated ages.
+	// The data of early releases has the ages in this directory, which nothing else would delete.
 	_ = os.RemoveAll(filepath.Join(s.Dir(), "leftovers"))
 	return l
 }

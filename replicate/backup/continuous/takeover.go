@@ -123,8 +123,8 @@ func (w *Writer) checkNotRefused(ctx context.Context, t tip) error {
 		if t.number == w.takeover.tipNumber {
 			return nil
 		}
-		// The owner has written a segment, so it is running. Older releases do not answer claims,
-		// so write the refusal on the owner's behalf.
+		// The owner has written a segment, so it is running. It may not have seen the claim yet, so
+		// write the refusal on its behalf.
 		if err := refuseClaim(ctx, store, cluster); err != nil {
 			return err
 		}

@@ -66,9 +66,6 @@ func TestFormsClaimOnlyWhatHappened(t *testing.T) {
 	b.click("Review the change")
 	b.waitFor(`document.querySelector("main details")?.toggleAttribute("open", true)`)
 	b.fill("text", "rules: [{deny: example.com/second}]")
-	// A node of 0.12.0 applies the first text that it gets.
-	b.waitFor(`(apply => new FormData(apply.form, apply).get("text").includes("first"))
-		(document.querySelector(".editor button"))`)
 	b.click("Apply on all nodes")
 	b.waitText("Nothing was applied")
 	b.waitText("+rules: [{deny: example.com/second}]")

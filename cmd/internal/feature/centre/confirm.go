@@ -40,7 +40,6 @@ func (s *Server) SilentAfterRotation(ctx context.Context, rotated string) []api.
 
 	for ; ; time.Sleep(watchEvery) {
 		s.refresh(ctx, 0)
-		s.roster.confirmByArrival(change.Audit, began)
 
 		silent := slices.DeleteFunc(s.summaries(ctx, change.Audit, rotated), func(e api.Edge) bool {
 			return !hasSilentInstance(e)
@@ -65,11 +64,11 @@ func hasSilentInstance(e api.Edge) bool { return e.Silent > 0 || e.State == api.
 
 // notePoll adds a poll to the roster. refusal is the error with which this node responds, if any.
 func (s *Server) notePoll(r request, q edge.Poll, arrived time.Time, refusal error) {
-	p := lastPoll{Report: q.Report, Name: r.name(), at: arrived, Confirmed: new(int64)}
+	p := lastPoll{Report: q.Report, Name: r.name(), at: arrived}
 	p.Refused = refusal != nil
 	p.Failing = p.Refused || q.FollowsFailure()
 	if !p.Refused && q.Confirms() && q.Mark.Cluster == s.config.Replica.Cluster() {
-		*p.Confirmed = q.Mark.Audit
+		p.Confirmed = q.Mark.Audit
 	}
 	s.roster.receive(p)
 }

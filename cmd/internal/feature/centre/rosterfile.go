@@ -44,7 +44,7 @@ func (s *Server) loadRoster() {
 	saved := time.Now().Add(-max(time.Since(file.Saved), 0))
 	for _, p := range file.Polls {
 		// The numbers in the audit log may be those of another cluster, as after a recovery.
-		p.Confirmed, p.Overdue, p.LockedOut = new(int64), 0, 0
+		p.Confirmed, p.Overdue, p.LockedOut = 0, 0, 0
 		p.at = saved.Add(-max(p.Age, 0))
 		if ledger.IsInstance(p.Instance) {
 			s.roster.merge(p)

@@ -12,7 +12,6 @@ import (
 	"modmirror/replicate/catalog"
 )
 
-// pollOf returns a poll as a node of 0.12.0 reports it.
 func pollOf(name, instance string, at time.Time) lastPoll {
 	return lastPoll{Name: name, Report: edge.Report{Instance: instance}, at: at}
 }
@@ -49,32 +48,13 @@ func TestConfirmationOutlastsALaterPollAtAnotherNode(t *testing.T) {
 	var r roster
 	r.init()
 	earlier, later := pollOf("paris", "A", time.Now().Add(-time.Second)), pollOf("paris", "A", time.Now())
-	earlier.Confirmed, later.Confirmed = new(int64(18)), new(int64)
+	earlier.Confirmed = 18
 
 	r.merge(later)
 	r.wantState(t, 18, api.EdgeSilent)
 	r.merge(earlier)
 	r.wantState(t, 18, api.EdgeCurrent)
 	r.wantState(t, 19, api.EdgeSilent)
-}
-
-func TestPollAtANodeOfTheLastReleaseConfirmsByItsArrival(t *testing.T) {
-	t.Parallel()
-	var r roster
-	r.init()
-	committed := time.Now().Add(-30 * time.Second)
-
-	r.merge(pollOf("paris", "A", committed.Add(-time.Second)))
-	r.confirmByArrival(18, committed)
-	r.wantState(t, 18, api.EdgeSilent)
-	r.merge(pollOf("paris", "A", committed.Add(time.Second)))
-	r.confirmByArrival(18, committed)
-	r.wantState(t, 18, api.EdgeCurrent)
-
-	r.noteOverdue(19)
-	r.wantState(t, 0, api.EdgeSilent)
-	r.merge(pollOf("paris", "A", time.Now()))
-	r.wantState(t, 0, api.EdgeCurrent)
 }
 
 func TestStateOfAnEdge(t *testing.T) {

@@ -15,7 +15,6 @@ import (
 	"time"
 
 	"modmirror/cmd/internal/api"
-	"modmirror/mirror/artifact"
 )
 
 // partTimeout is the timeout for collecting one file, not counting the duration of a CPU profile.
@@ -56,8 +55,6 @@ func Collect(ctx context.Context, seconds int, node api.Transport) *Archive {
 			a.files[part] = b
 		case errors.Is(ctx.Err(), context.DeadlineExceeded):
 			a.Failed[part] = fmt.Sprintf("no response within %v", wait)
-		case part == leaksFile && errors.Is(err, artifact.ErrBadRequest):
-			// A node of 0.12.0 has no such profile.
 		default:
 			a.Failed[part] = concealer{}.text(err.Error())
 		}

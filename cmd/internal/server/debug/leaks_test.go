@@ -5,12 +5,9 @@ import (
 	"compress/gzip"
 	"context"
 	"io"
-	"slices"
-	"strings"
 	"testing"
 
 	"modmirror/cmd/internal/api"
-	"modmirror/mirror/artifact"
 	"modmirror/mirror/mirrortest/poll"
 )
 
@@ -41,19 +38,5 @@ func TestLeakProfileNamesOnlyLeakedGoroutines(t *testing.T) {
 
 	if bytes.Contains(profile, []byte("waitUntilDone")) {
 		t.Error("the profile has a goroutine that can still wake up")
-	}
-}
-
-func TestNodeWithoutLeakProfileIsNoFailure(t *testing.T) {
-	t.Parallel()
-	a := Collect(t.Context(), 0, fakeNode(func(_ context.Context, path string) ([]byte, error) {
-		if strings.HasSuffix(path, leaksFile) {
-			return nil, artifact.BadRequest("this release has no such part")
-		}
-		return []byte("ok"), nil
-	}))
-
-	if len(a.Failed) > 0 || slices.Contains(a.Parts, leaksFile) {
-		t.Errorf("got the parts %q and the failures %q, want neither to have %s", a.Parts, a.Failed, leaksFile)
 	}
 }

@@ -159,16 +159,12 @@ func testPolicy(v *pageState) (err error) {
 
 // applyPolicy applies a draft that the user has reviewed. For any other text, it shows the review.
 func applyPolicy(v *pageState) error {
-	layout.KeepLastValues(v.Form) // the editor's text follows the one of the button
+	layout.KeepLastValues(v.Form) // in the form of a node of 0.13.0, the editor's text follows one of the button
 
 	draft := unixLines(v.Form.Get("text"))
 	if v.field("reviewed") != digestOf(draft) {
-		why := "you have edited the draft since its review"
-		if !v.Form.Has("reviewed") { // the form of a node of 0.12.0
-			why = "the form does not say which draft you have reviewed"
-		}
 		v.status = http.StatusConflict
-		v.addNotice(layout.Warn, "Nothing was applied, because %s. Review it below.", why)
+		v.addNotice(layout.Warn, "Nothing was applied, because you have edited the draft since its review. Review it below.")
 		return testPolicy(v)
 	}
 
