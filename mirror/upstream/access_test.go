@@ -15,6 +15,7 @@ import (
 
 	"modmirror/mirror/base/credential"
 	"modmirror/mirror/base/egress"
+	"modmirror/mirror/base/fairshare"
 	"modmirror/mirror/base/report/problem"
 	"modmirror/mirror/base/retry"
 )
@@ -82,10 +83,33 @@ func TestWrongPasswordShowsAfterOneRequest(t *testing.T) {
 func TestOneRefusedPackageIsNoProblem(t *testing.T) {
 	l := parse(t, "https://a.example", Config{Transport: &hosts{says: map[string]any{"a.example": 403}}})
 	for _, path := range []string{"blocked.example/x", "blocked.example/x/y", "blocked.example"} {
-		_, _ = l.Versions(t.Context(), path)
+		_, _ = l.Versions(fairshare.For(t.Context(), "192.0.2.1"), path)
 	}
 	if err := l.Refusing(); err != nil {
 		t.Error(err)
+	}
+}
+
+func TestOnlyRefusedClientsCountAfterAStart(t *testing.T) {
+	for name, tt := range map[string]struct {
+		client        string
+		wantRejecting bool
+	}{
+		"the node requests the files that it lacks": {client: ""},
+		"a client requests them":                    {client: "192.0.2.1", wantRejecting: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			l := parse(t, "https://a.example", Config{Transport: &hosts{says: map[string]any{"a.example": 403}}})
+			for i := range rejectingAfter {
+				if _, err := l.Versions(fairshare.For(t.Context(), tt.client), fmt.Sprint("example.com/m", i)); err == nil {
+					t.Fatal("got a list, want a refusal")
+				}
+			}
+
+			if err := l.Refusing(); (err != nil) != tt.wantRejecting {
+				t.Errorf("Refusing = %v, want an error: %v", err, tt.wantRejecting)
+			}
+		})
 	}
 }
 
