@@ -38,6 +38,17 @@ func NewLocation(template, dir string) Location {
 	}
 }
 
+// GitHosts returns the distinct host names in the git URLs of the entries.
+func (l *List) GitHosts() (hosts []string) {
+	for _, e := range l.load().entries {
+		host, _, _ := strings.Cut(e.Location.urlPrefix, "/")
+		if host != "" && !slices.Contains(hosts, host) {
+			hosts = append(hosts, host)
+		}
+	}
+	return hosts
+}
+
 // withoutSCM removes the "/scm" path element, which Bitbucket uses in https URLs but not in ssh
 // URLs.
 func withoutSCM(place string) string {

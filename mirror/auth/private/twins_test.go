@@ -1,6 +1,8 @@
 package private
 
 import (
+	"fmt"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -46,5 +48,21 @@ func TestTwins(t *testing.T) {
 		if got := strings.Join(l.Twins(b), " "); b != "" && got != a {
 			t.Errorf("Twins(%s) = %q, want %q", b, got, a)
 		}
+	}
+}
+
+func TestGitHosts(t *testing.T) {
+	var entries []Entry
+	for i, url := range []string{"https://Git.test:8443/{path}.git", "ssh://git@git.test/sdk.git", "file:///srv/{path}.git",
+		"", "http://other.test/{path}"} {
+		entries = append(entries, Entry{Match: fmt.Sprint("go.test/m", i), Served: true, Kind: FromGit, Location: NewLocation(url, "")})
+	}
+	l, err := New(entries...)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	if got, want := slices.Sorted(slices.Values(l.GitHosts())), []string{"git.test", "other.test"}; !slices.Equal(got, want) {
+		t.Errorf("GitHosts() = %q, want %q", got, want)
 	}
 }
