@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"slices"
 	"strings"
@@ -26,6 +27,8 @@ const (
 	readyTimeout = 5 * time.Second
 	// checkTimeout exceeds the time for which a node waits for its peers during a poll.
 	checkTimeout = 20 * time.Second
+	// listedTimeout is for a name that is only in GOPROXY. It is often another proxy behind a firewall.
+	listedTimeout = 3 * time.Second
 )
 
 // errOtherMirror means that a name has responded, and does not belong to the mirror.
@@ -150,9 +153,6 @@ func checkName(ctx context.Context, issuer, name string, isAdmin bool) error {
 		return nil
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
-	defer cancel()
-
 	probe := api.DeviceStart{Label: "probe", Probe: true, Admin: isAdmin}
 	started, err := api.StartLogin.Call(ctx, &Login{URL: name}, probe)
 	if isAdmin && Status(err) == http.StatusForbidden {
@@ -175,14 +175,30 @@ func checkName(ctx context.Context, issuer, name string, isAdmin bool) error {
 	return nil
 }
 
-// checkNames runs [checkName] for all names at once.
-func checkNames(ctx context.Context, issuer string, names []string, isAdmin bool) map[string]error {
+// checkNames runs [checkName] at once for the names of a request, and for those listed in GOPROXY.
+func (q Request) checkNames(ctx context.Context, issuer string, listed []string) map[string]error {
+	if len(listed) > 0 && q.Out != nil {
+		fmt.Fprintf(q.Out, "Waiting up to %v for %s of your GOPROXY, which may be the same mirror.\n",
+			listedTimeout, strings.Join(listed, " and "))
+	}
+
+	names := union(q.names, listed)
 	errs := make([]error, len(names))
 	var checks sync.WaitGroup
 	for i, name := range names {
-		checks.Go(func() { errs[i] = checkName(ctx, issuer, name, isAdmin) })
+		timeout := checkTimeout
+		if slices.Contains(listed, name) {
+			timeout = listedTimeout
+		}
+
+		checks.Go(func() {
+			ctx, cancel := context.WithTimeout(ctx, timeout)
+			defer cancel()
+			errs[i] = checkName(ctx, issuer, name, q.Admin)
+		})
 	}
 	checks.Wait()
+	client.CloseIdleConnections() // a dial outlives its request, so this ends those that have timed out
 
 	byName := map[string]error{}
 	for i, name := range names {
@@ -197,6 +213,8 @@ type Request struct {
 	Earlier *Login
 	// Admin is true if the token is to have the admin role.
 	Admin bool
+	// Out gets a line that says what the check of the names waits for. It may be nil.
+	Out io.Writer
 
 	required []string // the names that the user means
 	names    []string // required, and those that the earlier login adds
@@ -246,7 +264,7 @@ func (m Machine) NewLogin(ctx context.Context, s *State, q Request) (l *Login, n
 		listed = union(m.listedBeside(q.names, goEnv["GOPROXY"]), m.listedBeside(q.names, m.Getenv("GOPROXY")))
 	}
 
-	errs := checkNames(ctx, issuer, union(q.names, listed), q.Admin)
+	errs := q.checkNames(ctx, issuer, listed)
 	isSameMirror := func(name string) bool {
 		isUnknown := errs[name] != nil && !isRefused(errs[name])
 		return errs[name] == nil || isUnknown && s.hasChecked(name, errs, q.Admin)
@@ -274,7 +292,10 @@ func (m Machine) NewLogin(ctx context.Context, s *State, q Request) (l *Login, n
 	l = &Login{URL: names[0], Failover: names[1:], Admin: q.Admin, endpoint: issuer}
 	for _, name := range listed {
 		switch {
+		case isRefused(errs[name]):
 		case !isSameMirror(name):
+			notes = append(notes, fmt.Sprintf("%s of your GOPROXY cannot be checked now (%v). If it is a name of this "+
+				"mirror, run modmirror login '%s'", name, errs[name], strings.Join(union(names, []string{name}), "|")))
 		case s.Find(name) != nil:
 			l.Failover = append(l.Failover, name)
 		default:

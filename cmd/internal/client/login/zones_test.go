@@ -11,6 +11,8 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"modmirror/cmd/internal/api"
 )
@@ -194,5 +196,54 @@ func TestOtherProxiesStayBehindAllNames(t *testing.T) {
 	const want = mirrorURL + "|https://far.test,https://vendor.test"
 	if again := plan(s, have); have["GOPROXY"] != want || again["GOPROXY"] != want {
 		t.Errorf("GOPROXY=%s, then %s, want %s", have["GOPROXY"], again["GOPROXY"], want)
+	}
+}
+
+// silentNetwork never responds, like a firewall that drops packets.
+type silentNetwork struct{}
+
+func (silentNetwork) RoundTrip(r *http.Request) (*http.Response, error) {
+	<-r.Context().Done()
+	return nil, r.Context().Err()
+}
+
+func TestLoginWaitsBrieflyForAnEntryOfGOPROXY(t *testing.T) {
+	const silent = "https://silent.test"
+	usual := client.Transport
+	client.Transport = silentNetwork{}
+	t.Cleanup(func() { client.Transport = usual })
+
+	for name, tt := range map[string]struct {
+		address string
+		wait    time.Duration
+		says    string // before the wait
+	}{
+		"the user has not typed it": {address: mirrorURL, wait: 3 * time.Second, says: silent},
+		"the user has typed it":     {address: mirrorURL + "|" + silent, wait: readyTimeout + checkTimeout},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				m := Machine{Getenv: func(string) string { return mirrorURL + "," + silent + ",direct" }}
+				q, err := new(State).NewRequest(tt.address)
+				if err != nil {
+					t.Fatal(err)
+				}
+				var out strings.Builder
+				q.Out = &out
+
+				began := time.Now()
+				_, notes, err := m.NewLogin(t.Context(), new(State), q)
+
+				if waited := time.Since(began); err != nil || waited != tt.wait {
+					t.Errorf("NewLogin returns %v after %v, want nil after %v", err, waited, tt.wait)
+				}
+				if !strings.Contains(out.String(), tt.says) {
+					t.Errorf("it says %q, want %q in it", &out, tt.says)
+				}
+				if want := "login '" + mirrorURL + "|" + silent + "'"; !strings.Contains(strings.Join(notes, ""), want) {
+					t.Errorf("the notes are %q, want %q in them", notes, want)
+				}
+			})
+		})
 	}
 }
