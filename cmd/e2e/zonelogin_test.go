@@ -147,6 +147,19 @@ func TestLoginSurvivesTheNearestZone(t *testing.T) {
 		run(s.Bin, "waiver", "list", "--server", strings.TrimPrefix(far.URL, "https://"))
 	})
 
+	s.Subtest("whoami warns if netrc has lost the token, and its advice works", func(t *testing.T) {
+		logIn()
+		if out := run(s.Bin, "whoami"); strings.Contains(out, "warning") {
+			t.Errorf("whoami warns after a login:\n%s", out)
+		}
+
+		s.Write(".netrc", otherEntry)
+		s.WantContains(run(s.Bin, "whoami"), "warning: the netrc file "+netrc, "run modmirror login")
+
+		logIn()
+		download("again")
+	})
+
 	s.Subtest("logout revokes the token", func(t *testing.T) {
 		run(s.Bin, "logout", far.URL)
 

@@ -78,9 +78,15 @@ func runGo(ctx context.Context, env []string, args ...string) ([]byte, error) {
 }
 
 // HasGOAUTH reports whether the go command supports GOAUTH. Versions before 1.24 read only netrc.
-func (g Go) HasGOAUTH() bool {
+func (g Go) HasGOAUTH() bool { return g.isAtLeast("go1.24") }
+
+// ignoresFinalSlash reports whether the go command matches the netrc entry "machine HOST/".
+func (g Go) ignoresFinalSlash() bool { return g.isAtLeast("go1.25") }
+
+// isAtLeast compares the version with a release. A development version counts as the newest.
+func (g Go) isAtLeast(release string) bool {
 	v, _, _ := strings.Cut(g.Version, " ")
-	return !version.IsValid(v) || version.Compare(v, "go1.24") >= 0
+	return !version.IsValid(v) || version.Compare(v, release) >= 0
 }
 
 // Settings returns the values saved by go env -w. It reads the file directly, because the output of

@@ -134,6 +134,12 @@ func TestNetrcKeepsTheRest(t *testing.T) {
 		"a hash in a field":             {"machine goproxy.example.com login 1#2 password new " + other, other},
 		"a quoted field":                {"machine goproxy.example.com login \"1 #2\" password new\n" + other, other},
 		"long lines":                    {strings.Repeat("machine b.test login u password "+strings.Repeat("p", 1000)+"\n", 9), strings.Repeat("machine b.test login u password "+strings.Repeat("p", 1000)+"\n", 9)},
+		"a switched-off entry":          {"# machine c.test\n login a\n password 1\n", "# machine c.test\n login a\n password 1\n"},
+		"its further fields":            {"\n#machine c.test\n account x\n", "\n#machine c.test\n account x\n"},
+		"fields without a machine":      {"login a password 1\n", "login a password 1\n"},
+		"the token in a comment":        {"machine c.test\n# password new\n password 1\n", "machine c.test\n# password new\n password 1\n"},
+		"a comment in the entry":        {"machine goproxy.example.com\n# ours\n login a\n password new\n" + other, other},
+		"after another entry":           {"machine c.test password 1 " + ours + other, "machine c.test password 1 \n" + other},
 		"CRLF":                          {"machine goproxy.example.com\r\nlogin a\r\npassword new\r\n# x\r\n", "# x\r\n"},
 	} {
 		dir := t.TempDir()
@@ -146,7 +152,13 @@ func TestNetrcKeepsTheRest(t *testing.T) {
 			}
 		}
 		l := Login{URL: mirrorURL + "/go", Token: "new", Netrc: true}
-		set := func() error { return new(State).setNetrc(&l, false) }
+		set := func() error {
+			entries, err := Machine{Go: Go{Version: "go1.23.0"}}.planNetrc(&l)
+			if err != nil {
+				return err
+			}
+			return new(State).setNetrc(&l, entries)
+		}
 		first := ours
 		if name == "CRLF" {
 			first = strings.ReplaceAll(ours, "\n", "\r\n")

@@ -102,7 +102,7 @@ func (v goView) credentials(url string, s *State) (all []string) {
 		case "netrc":
 			words := strings.Fields(v.netrc)
 			for i, word := range words {
-				if word == "machine" && strings.HasPrefix(url+"/", "https://"+words[i+1]+"/") {
+				if word == "machine" && strings.HasPrefix(url+"/", "https://"+strings.TrimSuffix(words[i+1], "/")+"/") {
 					all = append(all, words[i+5])
 				}
 			}
