@@ -14,6 +14,7 @@ import (
 	"testing"
 
 	"modmirror/cmd/e2e/harness"
+	"modmirror/cmd/internal/api"
 )
 
 func TestLoginChecksEachNodeOfACluster(t *testing.T) {
@@ -46,6 +47,19 @@ func TestLoginChecksEachNodeOfACluster(t *testing.T) {
 	// The dead node might have the follower's login, so the check has no result.
 	s.WantContains(s.ApproveLogin(command("login", "--no-browser", b.URL+"|"+follower.URL), c.Process, pasted),
 		follower.URL+" is left out")
+}
+
+func TestOnlyATokenLearnsTheGitHosts(t *testing.T) {
+	t.Parallel()
+	const gitHost = "localhost"
+	s := harness.NewCompany(t, 0)
+	p := s.Start(s.PrivateFlag("{match: team.example.com/*, git: 'https://" + gitHost + ":1/{path}.git'}"))
+	token := strings.TrimSpace(s.AddReadToken("dev", harness.CompanyHost))
+
+	s.WantResponse(harness.CompanyLogin(p, token), api.ShowSetup.Path, http.StatusOK, gitHost)
+	if setup := s.WantStatus(p, api.ShowSetup.Path, http.StatusOK); strings.Contains(setup, gitHost) {
+		t.Errorf("an anonymous client gets %s, want no git host in it", setup)
+	}
 }
 
 func TestLoginSurvivesTheNearestZone(t *testing.T) {
