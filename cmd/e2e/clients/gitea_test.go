@@ -62,7 +62,7 @@ func (s *giteaSite) followGuide(entry string) {
 	s.runner.write("go.mod", "module app\n\ngo 1.24\n")
 	s.runner.write("app.go", fmt.Sprintf("package app\n\nimport _ %q\n", privateLib))
 	s.runner.mustRun(names.Replace(recipe(s.T, "GOMAXPROCS=16") + recipeIn(s.T, privateGuide, "go build") +
-		`go env -w "GOPROXY=$GOPROXY" "GONOSUMDB=$GONOSUMDB"`)) // for the later commands
+		`go env -w "GOPROXY=$GOPROXY" "GONOSUMDB=$GONOSUMDB"; cat "$NETRC" >>~/.netrc`)) // for the later commands
 }
 
 // get runs go get for the tool in privateLib, with an empty module cache.

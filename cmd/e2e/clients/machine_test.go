@@ -87,7 +87,14 @@ func (m *machine) logIn(rest string) string {
 func (m *machine) logInWithNetrc() {
 	m.T.Helper()
 	m.logIn("")
-	m.mustRun(recipe(m.T, "~/.netrc | sed"))
+	m.mustRun(recipe(m.T, `"$netrc" | sed`))
+}
+
+// ciSteps returns the manual's steps for CI, with the entry for the programs that ignore a port.
+func (m *machine) ciSteps() string {
+	m.T.Helper()
+	m.write("go.mod", "module job\n")
+	return "MIRROR_TOKEN=" + m.token + "\n" + recipe(m.T, "GOMAXPROCS=16") + recipe(m.T, `"$netrc" | sed`)
 }
 
 // mustFind returns the first group of a regular expression in text.

@@ -39,6 +39,12 @@ func TestMiseRecipe(t *testing.T) {
 			c.WantContains(m.mustRun("mise exec "+privateTool+"@latest -- tool"), "the tool runs")
 		})
 
+		c.Subtest("a CI job has the token in a file of its own", func(t *testing.T) {
+			job := c.newMiseMachine()
+			job.write("mise.toml", recipe(t, "[tools]"))
+			job.mustRun(job.ciSteps() + `export MISE_NETRC_FILE="$NETRC"; mise exec -- go version; test ! -e ~/.netrc`)
+		})
+
 		c.Subtest("a logout removes both entries of netrc", func(t *testing.T) {
 			m.mustRun("modmirror logout; ! grep password ~/.netrc")
 		})

@@ -10,8 +10,8 @@ def _fetch(ctx):
         fail("the list has no hash for", archive)
     ctx.download_and_extract("https://dl.google.com/go/" + archive["filename"], sha256 = archive["sha256"])
 
-    # gazelle passes on only certain variables, and XDG_CONFIG_HOME is not among them.
-    passed = ["PATH", "HOME", "GOPROXY", "GOPRIVATE", "HTTPS_PROXY", "NO_PROXY", "SSL_CERT_FILE"]
+    # gazelle passes on only certain variables, and XDG_CONFIG_HOME and NETRC are not among them.
+    passed = ["PATH", "HOME", "GOAUTH", "GOPROXY", "GOPRIVATE", "HTTPS_PROXY", "NO_PROXY", "SSL_CERT_FILE"]
     env = ["%s=%s" % (name, ctx.getenv(name, "")) for name in passed]
     env += ["GOSUMDB=off", "GOROOT=%s" % ctx.path("go"), "GO_TELEMETRY_CHILD=2"]
 
