@@ -10,8 +10,11 @@ import (
 	"testing/synctest"
 	"time"
 
+	"golang.org/x/mod/module"
+
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth/private"
+	"modmirror/mirror/fetch/fetchtest"
 	"modmirror/mirror/mirrortest/rig"
 )
 
@@ -118,6 +121,39 @@ func TestListHasNotesOnlyOnRequest(t *testing.T) {
 
 		h.SetTags("v1.8.0=1")
 		wantList("v1.8.0\n#untagged \n#package false\n")
+	})
+}
+
+// A follower may have the zip, and learns only from the notes that the tag is gone.
+func TestVersionWithoutAZipLosesItsTag(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g, h := rig.NewTagRig(t, nil)
+		g.Want(rig.SecretPath+"v1.90.0.zip", 200, "PK")
+		g.Index.Edit(func(s *fetchtest.IndexState) {
+			mv := module.Version{Path: rig.SecretV.Path, Version: "v1.90.0"}
+			man := s.Manifests[mv]
+			man.Zip = artifact.Ref{}
+			s.Manifests[mv] = man
+		})
+
+		h.SetTags("v1.8.0=1 v1.9.0=2")
+		g.Want(rig.SecretPath+"list", 200, "#untagged v1.90.0\n", withNotes)
+	})
+}
+
+// The node may crash right after the response, and no later list shows that a tag has delivered a version.
+func TestFirstDownloadCommitsThatATagDeliveredIt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g, _ := rig.NewTagRig(t, nil)
+		g.Want(rig.SecretPath+"v1.90.0.mod", 200, "module")
+
+		facts, err := g.Index.ModuleFacts(t.Context(), rig.SecretV.Path, "v1.90.0")
+		if err != nil {
+			t.Fatal(err)
+		}
+		if !slices.Contains(facts.FromGit, "v1.90.0") {
+			t.Errorf("after the response, the catalog has %q from git, want v1.90.0", facts.FromGit)
+		}
 	})
 }
 

@@ -1,6 +1,7 @@
 package artifact
 
 import (
+	"bytes"
 	"fmt"
 	"strings"
 )
@@ -33,4 +34,31 @@ func ParseListNotes(list []byte, path string) (n ListNotes, ok bool) {
 		}
 	}
 	return n, ok
+}
+
+// RetractedNote names the versions that a private module's list omits as retracted. The go.mod that
+// retracts them is refused, so a follower cannot read it. The note is one more line of the list:
+//
+//	#retracted v1.1.0 v1.1.1
+//
+// It is no part of [ListNotes], because edges and bundles have other ways to carry retractions.
+type RetractedNote []string
+
+// String returns the line to append to a list, or "" if there are no versions.
+func (n RetractedNote) String() string {
+	if len(n) == 0 {
+		return ""
+	}
+	return "#retracted " + strings.Join(n, " ") + "\n"
+}
+
+// parseRetractedNote returns the sorted versions of that note in the list of a module.
+func parseRetractedNote(list []byte, path string) RetractedNote {
+	_, rest, ok := bytes.Cut(list, []byte("#retracted "))
+	if !ok {
+		return nil
+	}
+
+	line, _, _ := bytes.Cut(rest, []byte("\n"))
+	return ValidTags(strings.Fields(string(line)), path)
 }

@@ -25,9 +25,10 @@ type Question struct {
 // Reply is a source's response to a [Question].
 type Reply struct {
 	// These fields describe a list.
-	Versions []string  // sorted, without pseudo-versions, and never nil
-	Commit   string    // the newest listed pseudo-version, or ""
-	Notes    ListNotes // only another mirror sends them
+	Versions  []string      // sorted, without pseudo-versions, and never nil
+	Commit    string        // the newest listed pseudo-version, or ""
+	Notes     ListNotes     // only another mirror sends them
+	Retracted RetractedNote // the same
 
 	Info RevInfo // the result of @latest or a query; its version is valid for the path
 
@@ -58,7 +59,10 @@ func parseListReply(body []byte, path string) (Reply, error) {
 	}
 
 	notes, _ := ParseListNotes(body, path)
-	return Reply{Versions: ParseList(body, path), Commit: NewestPseudoVersion(body, path), Notes: notes}, nil
+	return Reply{
+		Versions: ParseList(body, path), Commit: NewestPseudoVersion(body, path),
+		Notes: notes, Retracted: parseRetractedNote(body, path),
+	}, nil
 }
 
 func parseInfoReply(body []byte, path string) (Reply, error) {

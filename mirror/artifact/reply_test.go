@@ -23,11 +23,12 @@ func TestParseReply(t *testing.T) {
 		{
 			name: "a list with a commit and notes",
 			op:   OpList,
-			body: "v1.10.0\n" + commit + "\nv1.9.0\n#untagged v1.8.0\n#package true\n",
+			body: "v1.10.0\n" + commit + "\nv1.9.0\n#untagged v1.8.0\n#package true\n#retracted v1.7.0 v2.0.0 v1.6.0\n",
 			want: &Reply{
-				Versions: []string{"v1.9.0", "v1.10.0"},
-				Commit:   commit,
-				Notes:    ListNotes{Untagged: []string{"v1.8.0"}, IsPackage: true},
+				Versions:  []string{"v1.9.0", "v1.10.0"},
+				Commit:    commit,
+				Notes:     ListNotes{Untagged: []string{"v1.8.0"}, IsPackage: true},
+				Retracted: RetractedNote{"v1.6.0", "v1.7.0"},
 			},
 		},
 		{name: "a page", op: OpList, body: "<html>"},

@@ -27,8 +27,10 @@ import (
 type Facts struct {
 	// FromGit has the versions that a tag has delivered. It may be long, so the catalog reads only
 	// those that its caller names.
-	FromGit  []string
-	Untagged []string // the versions whose tag is gone
+	FromGit []string
+	// Untagged has the versions whose tag is gone. At a follower, it also has those that the source
+	// omits as retracted: both stay out of lists until the source lists them again.
+	Untagged []string
 	Place    Place
 	// HasNotes is true once Untagged or Place has changed. Lists then keep their [artifact.ListNotes],
 	// even if these are empty, so that an incremental export carries their end too.
@@ -40,7 +42,7 @@ type News struct {
 	Path     string
 	Fetched  []string // new versions that a tag has delivered
 	Missing  []string // stored versions that the git host does not list
-	Untagged []string // versions whose tag another mirror has found deleted
+	Untagged []string // versions that another mirror's notes name
 	Listed   []string // versions that the source lists
 	Place    *Place   // nil if the response does not show it
 }

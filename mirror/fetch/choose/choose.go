@@ -15,6 +15,7 @@ import (
 	"strings"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/gomod"
 )
 
 // The steps for each [Want], in their order. A step changes the offer that the one before has left.
@@ -73,8 +74,9 @@ const (
 
 // Offer is the result of [Choose].
 type Offer struct {
-	Versions []string            // of a list; they may be shared with the view
-	Notes    *artifact.ListNotes // for another mirror, or nil
+	Versions  []string               // of a list; they may be shared with the view
+	Notes     *artifact.ListNotes    // for another mirror, or nil
+	Retracted artifact.RetractedNote // for another mirror
 
 	Latest string
 	// IsReplaced is true if the source's info does not describe Latest.
@@ -88,6 +90,14 @@ type Offer struct {
 	Denial Verdict
 	// IsIncomplete is true if a lookup has failed, so that the next request may get more.
 	IsIncomplete bool
+}
+
+// NoteLines returns the lines that follow the versions of a list, or "".
+func (o Offer) NoteLines() string {
+	if o.Notes == nil {
+		return o.Retracted.String()
+	}
+	return o.Notes.String() + o.Retracted.String()
 }
 
 // DescribeOmitted names the highest omitted versions with their reasons, as in "v1.1.0 refused".
@@ -108,7 +118,7 @@ type Reason string
 // The reasons. A client can still download an omitted version, unless it is Refused, TooYoung or
 // NotReadable.
 const (
-	Untagged    Reason = "untagged"      // its git tag is gone
+	Untagged    Reason = "untagged"      // its git tag is gone, or the source mirror omits it as retracted
 	NowAPackage Reason = "now-a-package" // its directory has become a package of the parent module
 	Retracted   Reason = "retracted"     // by a go.mod that the client would not read
 	NoZip       Reason = "no-zip"        // the client wants only stored versions
@@ -150,6 +160,8 @@ type chooser struct {
 	offer  Offer
 	need   Need     // the first part that the view lacks; see need.go
 	judges []*judge // those that have taken part
+
+	hiddenRetractors map[string]gomod.Retractions // by version; see [judge.hiddenRetractions]
 }
 
 func (c *chooser) finish() Offer {

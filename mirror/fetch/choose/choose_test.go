@@ -89,8 +89,8 @@ func (w *world) describe(t *testing.T, request string) string {
 	if offer.Deprecating != offer.Retracting {
 		parts = append(parts, "deprecation from "+offer.Deprecating)
 	}
-	if offer.Notes != nil {
-		parts = append(parts, "notes "+strings.Join(strings.Fields(offer.Notes.String()), " "))
+	if notes := offer.NoteLines(); notes != "" {
+		parts = append(parts, "notes "+strings.Join(strings.Fields(notes), " "))
 	}
 	if len(offer.Omitted) > 0 && offer.Denial.Err == nil {
 		parts = append(parts, "omits "+offer.DescribeOmitted())

@@ -7,6 +7,7 @@ import (
 	"golang.org/x/mod/semver"
 
 	"modmirror/mirror/artifact/gomod"
+	"modmirror/mirror/artifact/modfacts"
 	"modmirror/mirror/artifact/modquery"
 )
 
@@ -29,17 +30,27 @@ func (c *chooser) unretracted(versions []string) []string {
 	return c.unretractedBy(modquery.Retracting(c.Path, listed).Version, versions)
 }
 
-// unlistedRetractions returns the retractions of the newest stored version, if it is above the source's
-// list and is not offered. The source may be a mirror that refuses that version. A deleted tag retracts
+// NewestUnlisted returns the newest stored tag if it is above a list, and otherwise "". The list may
+// come from a mirror that refuses that version, but its retractions still count. A deleted tag retracts
 // nothing, as with GOPROXY=direct.
-func (c *chooser) unlistedRetractions(listed, offered []string) gomod.Retractions {
-	stored := filter(c.facts().Tagged(c.set(Published)), func(v string) bool { return !module.IsPseudoVersion(v) })
-	if len(stored) == 0 {
-		return nil
+func NewestUnlisted(path string, listed, stored []string, facts modfacts.Facts) string {
+	tags := slices.DeleteFunc(facts.Tagged(stored), module.IsPseudoVersion)
+	if len(tags) == 0 {
+		return ""
 	}
 
-	newest := modquery.Retracting(c.Path, slices.Concat(listed, stored)).Version
-	if slices.Contains(listed, newest) || slices.Contains(offered, newest) {
+	newest := modquery.Retracting(path, slices.Concat(listed, tags)).Version
+	if slices.Contains(listed, newest) {
+		return ""
+	}
+	return newest
+}
+
+// unlistedRetractions returns the retractions of [NewestUnlisted], unless that version is offered.
+func (c *chooser) unlistedRetractions(listed, offered []string) gomod.Retractions {
+	facts := c.facts()
+	newest := NewestUnlisted(c.Path, listed, c.set(Published), facts)
+	if newest == "" || slices.Contains(offered, newest) {
 		return nil
 	}
 	return c.stored(newest).GoMod.Retract
@@ -92,6 +103,7 @@ func (j *judge) hiddenRetractions(versions []string) gomod.Retractions {
 
 	found := j.goMod(newest, j.lookupErr == nil)
 	j.noteLookup(found.Err)
+	Put(&j.hiddenRetractors, newest, found.Retract)
 	return found.Retract
 }
 

@@ -129,12 +129,12 @@ func (s *selection) setResult(ctx context.Context, o choose.Offer) {
 		s.config.Log.Debug("versions are omitted", "module", s.view.Path, "omitted", o.DescribeOmitted())
 	}
 
-	switch {
+	switch notes := o.NoteLines(); {
 	case o.Denial.Err != nil:
 	case s.view.Want == choose.Latest && o.IsReplaced:
 		s.result.answer = s.config.Resolver.InfoOf(ctx, s.at(o.Latest))
-	case s.view.Want == choose.List && (s.source == nil || o.Notes != nil || !isSameList(o.Versions, s.source.Versions)):
-		s.result.answer = resolve.NewList(choose.Reply{Versions: o.Versions}, o.Notes)
+	case s.view.Want == choose.List && (s.source == nil || notes != "" || !isSameList(o.Versions, s.source.Versions)):
+		s.result.answer = resolve.NewList(choose.Reply{Versions: o.Versions}, notes)
 	}
 }
 

@@ -20,12 +20,9 @@ type Answer struct {
 	Staleness artifact.Staleness
 }
 
-// NewList formats a list. The notes may be nil.
-func NewList(list choose.Reply, notes *artifact.ListNotes) *Answer {
-	body := artifact.FormatList(list.Versions)
-	if notes != nil {
-		body = append(body, notes.String()...)
-	}
+// NewList formats a list, followed by the lines of its notes.
+func NewList(list choose.Reply, notes string) *Answer {
+	body := append(artifact.FormatList(list.Versions), notes...)
 	return newAnswer(list, artifact.RevInfo{}, body)
 }
 

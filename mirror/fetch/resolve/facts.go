@@ -102,11 +102,16 @@ func (f *Facts) NotePlace(ctx context.Context, path string, place modfacts.Place
 
 	f.queue(modfacts.News{Path: path, Place: &place})
 	f.moves.Add(1)
+	f.saveBriefly(ctx, path)
+	return nil
+}
 
+// saveBriefly waits up to a second for the commit of a module's queued news. After that, the commit
+// continues in the background.
+func (f *Facts) saveBriefly(ctx context.Context, path string) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	f.save(ctx, path)
-	return nil
 }
 
 // queue adds news to the next commit in the background. It does not block.

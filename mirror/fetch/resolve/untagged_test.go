@@ -30,6 +30,29 @@ func (x laggingListings) sync(ctx context.Context) error {
 	return x.MemIndex.PublishListing(ctx, <-x.pending)
 }
 
+func TestStoredVersionLeavesTheListWhileItsSourceCallsItRetracted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		entries, err := private.New(private.Entry{Match: "example.com/m", Served: true})
+		if err != nil {
+			t.Fatal(err)
+		}
+		index := fetchtest.NewMemIndex()
+		b := newBench(t, &lister{}, index, func(c *resolve.Config) { c.Private = entries })
+		index.Commit(t, "example.com/m", "v1.1.0")
+
+		for _, step := range []struct{ source, want string }{
+			{source: "v1.0.0\n", want: "v1.0.0\nv1.1.0\n"}, // the source only refuses it
+			{source: "v1.0.0\n" + artifact.RetractedNote{"v1.1.0"}.String(), want: "v1.0.0\n"},
+			{source: "v1.0.0\nv1.1.0\nv1.2.0\n", want: "v1.0.0\nv1.1.0\nv1.2.0\n"},
+			{source: "v1.0.0\n", want: "v1.0.0\nv1.1.0\n"},
+		} {
+			time.Sleep(time.Hour)
+			b.set(step.source, "", nil, 0)
+			b.want(listOf, 200, step.want)
+		}
+	})
+}
+
 func TestFirstListAfterADeletedTagWaitsForTheListing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		entries, err := private.New(private.Entry{Match: "example.com/m", Served: true})

@@ -36,7 +36,7 @@ func (p *pathCache) fromUploads(ctx context.Context, path string, cachedOnly boo
 	}
 
 	if p.op == artifact.OpList {
-		return NewList(choose.Reply{}, nil), nil // package choose takes the versions from the catalog
+		return NewList(choose.Reply{}, ""), nil // package choose takes the versions from the catalog
 	}
 	mv, err := p.LatestOf(ctx, path, published)
 	if err != nil {
