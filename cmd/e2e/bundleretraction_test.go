@@ -73,6 +73,30 @@ func TestExportAddsTheRetractionOfAnEarlierBundle(t *testing.T) {
 	g.wantList(inner, lib, "v1.0.0", "v1.1.0")
 }
 
+// The go command advises "go get MODULE@latest" for a retracted version.
+func TestExportAddsAWayOutIfTheRetractorRetractsItself(t *testing.T) {
+	t.Parallel()
+	const lib, stuck, dep = "example.com/lib", "example.com/stuck", "example.com/dep"
+	g := newAirGap(t)
+	for _, path := range []string{lib, stuck} {
+		g.Add(moduleArchive(path + "@v1.0.0"))
+		g.Add(moduleArchive(path+"@v1.0.1", "retract [v1.0.0, v1.0.1]"))
+	}
+	g.Add(moduleArchive(lib + "@v0.9.0"))
+	g.Add(moduleArchive(stuck+"@v0.9.0", "require "+dep+" v1.0.0"))
+	refused := g.Add(moduleArchive(dep + "@v1.0.0"))
+	g.refuseByAdvisory(g.Start(), refused)
+	inner, importBundle := g.startOffline("inner")
+
+	out := g.export(exitOK, "1.tar", lib+"@v1.0.0", stuck+"@v1.0.0", "--platform=none")
+	g.WantContains(out, "warning: example.com/stuck@v1.0.0 is retracted, and @latest selects v0.9.0",
+		"add the argument example.com/stuck@v0.9.0", "could not add it: example.com/dep@v1.0.0: 403")
+
+	importBundle(exitOK, g.file("1.tar"), g.keyFlag())
+	g.wantList(inner, lib, "v0.9.0", "v1.0.0", "v1.0.1")
+	g.WantStatus(inner, "/"+lib+"/@v/v0.9.0.zip", http.StatusOK)
+}
+
 func TestExportWarnsOfARetractionThatItCannotShow(t *testing.T) {
 	t.Parallel()
 	const lib, dep = "example.com/lib", "example.com/dep"

@@ -38,14 +38,14 @@ type describedVersion struct {
 	answer answer
 }
 
-// prepareAddition makes the node fetch a retracting version and its dependencies. It changes nothing in
-// the bundle.
+// prepareAddition makes the node fetch the companion of a retraction, and its dependencies. It changes
+// nothing in the bundle.
 func (r *run) prepareAddition(ctx context.Context, found *retraction) (*addition, error) {
 	list, err := private.New(r.private...)
 	if err != nil {
 		return nil, err
 	}
-	a := &addition{run: r, root: found.by, private: list, parts: map[module.Version]describedVersion{}}
+	a := &addition{run: r, root: found.companion, private: list, parts: map[module.Version]describedVersion{}}
 
 	if !found.isListed { // it is probably refused, and then its dependencies are of no use
 		if err := a.describe(ctx, []warm.Need{{Module: a.root, Zip: true, Info: true}}); err != nil {
