@@ -65,8 +65,8 @@ func TestPagesNameTheVersionThatGoGets(t *testing.T) {
 				o.WaitFor("the go command", func() bool { return v.goList("-versions").Version == c.latest }, p.Output)
 
 				for _, page := range []struct{ url, expr string }{
-					{"/modules/" + v.path, `go get PATH@(v[\d.]+)`},
-					{"/modules/" + v.path + "@" + c.withZip, `Latest: (v[\d.]+)`},
+					{"/modules/" + v.path, `(?s).*(?:<span class="v">|Newest known: )(v[\d.]+)<.*go get PATH@latest`},
+					{"/modules/" + v.path + "@" + c.withZip, `Newest known: (v[\d.]+)`},
 					{"/modules/" + v.path + "?format=json", `"latest": "(v[\d.]+)"`},
 					{"/dependents/" + v.path + "?format=json", `"latest": "(v[\d.]+)"`},
 					{"/search?format=json&q=" + v.path, `"latest": "(v[\d.]+)"`},
@@ -76,7 +76,7 @@ func TestPagesNameTheVersionThatGoGets(t *testing.T) {
 						t.Errorf("%s names %q, want %s", page.url, got, c.latest)
 					}
 				}
-				if got := v.find("/modules/"+v.path+"@"+c.latest, `Latest: (v[\d.]+)`); got != "" {
+				if got := v.find("/modules/"+v.path+"@"+c.latest, `Newest known: (v[\d.]+)`); got != "" {
 					t.Errorf("the page of the latest version names %s as the latest", got)
 				}
 			})
@@ -85,8 +85,8 @@ func TestPagesNameTheVersionThatGoGets(t *testing.T) {
 		o.Subtest("dependents/"+place, func(t *testing.T) {
 			page := at("nozip").page("/dependents/example.com/nozip")
 			o.WantContains(page, "Behind v1.3.0: 1.", "its v1.0.0 is refused")
-			if strings.Contains(page, "up to date") {
-				t.Errorf("a dependent is up to date:\n%s", page)
+			if strings.Contains(page, ">newest known<") {
+				t.Errorf("a dependent has the newest known version:\n%s", page)
 			}
 		})
 	}

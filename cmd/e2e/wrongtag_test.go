@@ -57,7 +57,7 @@ func TestWrongTagsAreTakenBackAtAnEdge(t *testing.T) {
 		tag("v1.9.0", "main")
 		waitHighest("v1.9.0")
 		o.WantStatus(o.centre, at+"v1.9.0.zip", http.StatusOK)
-		o.WantResponse(o.centre, "/modules/"+gitLib, http.StatusOK, "go get "+gitLib+"@v1.9.0")
+		o.WantResponse(o.centre, "/modules/"+gitLib+"?format=json", http.StatusOK, `"latest": "v1.9.0"`)
 		o.WantStatus(edge, at+"v1.90.0.zip", http.StatusOK)
 	})
 

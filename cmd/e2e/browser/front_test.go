@@ -56,9 +56,31 @@ func TestBrowserPagesAfterDownloads(t *testing.T) {
 		}
 	}
 
+	b.screen(1280, 900, "light")
+	b.open(p.URL)
+	b.wantOneRow(".setup .line")
+
 	b.screen(360, 900, "light")
+	b.open(p.URL + "/dependents/example.com/api/v5")
+	b.wantOneRow(".module .tabs")
+	b.wantNoScrolling(".module .tabs")
+
 	b.open(p.URL + "/manual/reference#disk")
 	b.wantNoScrolling("table")
+}
+
+// wantOneRow fails the test if the text of the first selected element takes several rows.
+func (b *browser) wantOneRow(selector string) {
+	b.t.Helper()
+	rows := eval[int](b, fmt.Sprintf(`(() => {
+		const range = new Range();
+		range.selectNodeContents(document.querySelector(%q));
+		const boxes = [...range.getClientRects()].filter((r) => r.width > 0);
+		return boxes.some((r) => r.top >= boxes[0].bottom - 2) ? 2 : 1;
+	})()`, selector))
+	if rows > 1 {
+		b.t.Errorf("%s takes several rows: %q", selector, b.text(selector))
+	}
 }
 
 // wantNoScrolling fails the test if the content of a selected element is wider than the element.

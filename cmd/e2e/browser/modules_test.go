@@ -71,7 +71,7 @@ func TestBrowserRights(t *testing.T) {
 
 	b.open(p.URL)
 	b.press(ours.Path)
-	b.waitText("go get " + ours.String())
+	b.waitText("go get " + ours.Path + "@latest")
 	b.press("Versions")
 	b.waitText("Version, branch or commit")
 	b.press("Fetch")

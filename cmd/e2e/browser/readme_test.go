@@ -55,6 +55,8 @@ tags: [svg, png]
 
 <table><td>left</td><td>right</td></table>
 
+<table><td><img src="assets/scalable.svg" alt="scalable"></td><td>A picture in a table</td></table>
+
 - [x] Done
 
 ` + "```go\nfunc main() { println(\"hi\", 1) } // greets\n```\n\n" + strings.Repeat("Some words.\n\n", 30) + `
@@ -65,6 +67,8 @@ tags: [svg, png]
 package sub
 -- assets/chart.svg --
 <svg xmlns="http://www.w3.org/2000/svg" width="120" height="60"><style>rect { fill: #00f }</style><rect width="120" height="60"/></svg>
+-- assets/scalable.svg --
+<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 200 100"><rect width="200" height="100" fill="#888"/></svg>
 -- assets/light.svg --
 <svg xmlns="http://www.w3.org/2000/svg" width="40" height="40"><circle cx="20" cy="20" r="20" fill="#222"/></svg>
 -- assets/dark.svg --
@@ -111,12 +115,13 @@ func TestBrowserReadmeReadsAsAtAGitHost(t *testing.T) {
 			{"front matter", `all("table")[0].rows[0].innerText`, "title\tCharts"},
 			{"headings", `all("h2, .prose h3").map((h) => h.innerText)`, "🚀 Charts"},
 			{"emoji", `all("table")[1].tBodies[0].innerText.match(/[✅❌:]/g)`, "✅,❌"},
-			{"pictures", `all("img").filter((i) => i.checkVisibility()).map((i) => i.alt)`, "chart," + picture + ",logo,own"},
+			{"pictures", `all("img").filter((i) => i.checkVisibility()).map((i) => i.alt)`, "chart," + picture + ",logo,own,scalable"},
 			{"source of a picture", `all("picture img")[0].currentSrc.split("/").pop()`, scheme + ".svg"},
 			{"floating picture", `box(all("img")[0]).left > box(all(".image")[0]).right`, "true"},
 			{"style of an SVG", `((c) => (c.drawImage(all("img")[0], 0, 0), c.getImageData(9, 9, 1, 1).data))(
 				document.createElement("canvas").getContext("2d"))`, "0,0,255,255"},
-			{"label", `all(".image").map((e) => e.innerText)`, "build.svg"},
+			{"label", `all(".image").map((e) => e.innerText)`, "example.com"},
+			{"SVG with only a viewBox", `box(all("td img")[0]).width > 50`, "true"},
 			{"titles of alerts", `all("blockquote > :first-child").map((e) => e.innerText)`, "Note,Tip,Important,Warning,Caution"},
 			{"colours of alerts", `new Set(all("blockquote").map((e) => getComputedStyle(e).borderLeftColor)).size`, "5"},
 			{"heading beside its triangle", `box(all("summary")[0]).height < 2 * box(find("h4", "More")).height &&

@@ -166,6 +166,38 @@ func TestBrowserCrowdedPagesAreAccessible(t *testing.T) {
 	b.wantAccessible("earlier-versions")
 }
 
+func TestBrowserPagesOfARetractedVersionAreAccessible(t *testing.T) {
+	t.Parallel()
+	s := harness.NewCompany(t, 0)
+	p := s.Start()
+	const tool = "-- main.go --\n// Tool converts files.\npackage main\n"
+	s.Add("example.com/tool@v1.0.0\n" + tool)
+	for _, archive := range []string{
+		"example.com/tool@v1.2.0\n-- go.mod --\n// Deprecated: use example.com/convert.\nmodule example.com/tool\n" +
+			"retract v1.2.0 // It truncates large files.\n" + tool,
+		"example.com/app@v1.0.0\n-- go.mod --\nmodule example.com/app\nrequire example.com/tool v1.2.0\n",
+	} {
+		mv := s.Add(archive)
+		for kind := artifact.Info; kind <= artifact.Zip; kind++ {
+			s.WantStatus(p, harness.ArtifactPath(mv, kind), http.StatusOK)
+		}
+	}
+	s.WantStatus(p, "/example.com/tool/@v/list", http.StatusOK)
+
+	b := newBrowser(t)
+	b.may("404 (Not Found)")
+	for name, page := range map[string]struct{ path, text string }{
+		"retracted-docs":       {"/pkg/example.com/tool@v1.2.0", "It truncates large files."},
+		"retracted-dependents": {"/dependents/example.com/tool", "example.com/app"},
+		"retracted-list":       {"/search", "v1.2.0: retracted"},
+		"nothing-newer":        {"/diff/example.com/app?from=v1.0.0&to=latest", "its source may have a newer one"},
+	} {
+		b.open(p.URL + page.path)
+		b.waitText(page.text)
+		b.wantAccessible(name)
+	}
+}
+
 func TestBrowserAdminPagesAreAccessible(t *testing.T) {
 	t.Parallel()
 	s, p := startShop(t)

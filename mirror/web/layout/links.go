@@ -52,7 +52,7 @@ type ModuleHeader struct {
 	Module module.Version
 	Tab    string  // the current tab: Overview, Docs, Source, Changes, Dependents or Versions
 	Badges []Badge // the status of the version
-	Latest string  // the version that "go get" selects, or "" if there is none
+	Latest string  // what "go get" selects among the known versions, or "" if there is none
 
 	LatestURL string // URL of this page for the Latest version; defaults to the module's overview
 }

@@ -89,10 +89,14 @@ func (s *sanitizer) writeLabel(attrs map[string]string) {
 	}
 }
 
-// describe returns the author's words for a picture, or else its file name or its host.
+// describe returns the author's words for a picture, or else its host. The file name of a remote
+// picture is often a hash, so only a local one is described by that name.
 func describe(attrs map[string]string) string {
-	if words := cmp.Or(strings.TrimSpace(attrs["alt"]), strings.TrimSpace(attrs["title"])); words != "" {
-		return words
+	for _, name := range []string{"alt", "title"} {
+		words := strings.TrimSpace(attrs[name])
+		if words != "" && !isURL(words) { // some editors repeat the URL as the alt text
+			return words
+		}
 	}
 
 	u, err := url.Parse(strings.TrimSpace(attrs["src"]))
@@ -101,10 +105,16 @@ func describe(attrs map[string]string) string {
 	}
 
 	name := u.Hostname()
-	if path.Ext(u.Path) != "" {
+	if name == "" && path.Ext(u.Path) != "" {
 		name = path.Base(u.Path)
 	}
 	return printable.Truncate(strings.ToValidUTF8(cmp.Or(name, "image"), "\ufffd"), maxLabel)
+}
+
+// isURL reports whether a text is nothing but the URL of another site.
+func isURL(text string) bool {
+	u, err := url.Parse(text)
+	return err == nil && u.Host != "" && !strings.Contains(text, " ")
 }
 
 // schemeClass returns the class for a picture or link whose URL limits it to one colour scheme,

@@ -82,14 +82,16 @@ func TestRendersAsAGitHost(t *testing.T) {
 		{"picture in a heading", "# ![](logo.png) Use", `<span id="r--use"></span>`},
 
 		{"picture for one scheme", "![a](logo.png#gh-dark-mode-only)", `alt="a" class="only-dark"`},
+		{"label whose alt text is a URL", "![https://a.org/b.png](https://a.org/b.png)", `class="image">a.org<`},
+		{"label of a missing file", "![](docs/missing.gif)", `class="image">missing.gif<`},
 		{"label for one scheme", "![a](https://a.org/#gh-light-mode-only)", `class="image only-light"`},
 		{"link for one scheme", "[a](https://a.org/#gh-light-mode-only)", `<a class="only-light"`},
 		{"sources of a picture", `<picture><source srcset="//a.org/a.png"><source media="(x)" srcset="dark.png 2x, b.png"><img>`,
 			`<picture><source srcset="/img/dark.png" media="(x)"/><a>`},
 		{"floating picture", `<img src=logo.png align=right title=t>`, `class="align-right" title="t"`},
-		{"label from a file name", "![](https://a.org/b/chart.png?c)", `>chart.png<`},
+		{"label in place of a hash", "![](https://a.org/b/5f3c9e1d.png?c)", `class="image">a.org<`},
 		{"label from a host", "![](https://a.org/123)", `>a.org<`},
-		{"video", `<video><source src="https://a.org/demo.mp4"></video>`, `>demo.mp4<`},
+		{"video", `<video><source src="https://a.org/demo.mp4"></video>`, `class="image">a.org<`},
 
 		{"front matter", "---\nb: <i>\na: [c, {d: e}]\n---\n# T", `<table><tr><th>b</th><td>&lt;i&gt;</td></tr><tr><th>a</th>` +
 			`<td><ul><li>c</li><li><table><tr><th>d</th><td>e</td></tr></table></li></ul></td></tr></table><h2`},

@@ -46,12 +46,29 @@ func TestChanges(t *testing.T) {
 	ask("", "/diff/a.org/m", 200, `/src/a.org/m@v1.10.0/a.go#L2`, "<code>os/exec</code>", "v1.9.0#Gone", "func F(int)</a>",
 		"go1.22.1", "downgraded", "Binary file", "&lt;script&gt;‹U&#43;202E›", "!<script>")
 	ask("", "/diff/a.org/m?format=json", 200, `"from": "v1.9.0"`, `"import": "os/exec"`)
-	ask("", "/diff/a.org/m?from=v1.9.0&to=latest&format=json", 200, `"from": "v1.9.0"`, `"to": "v1.10.0"`)
-	ask("", "/diff/a.org/m?from=latest&to=v1.9.0&format=json", 200, `"from": "v1.10.0"`, `"to": "v1.9.0"`)
 	ask("", "/diff/a.org/m?to=v1.9.0", 200, "No earlier version")
 	ask("", "/diff/a.org/m?to=v1.11.0", 404, "not stored", `method="post" action="/diff/a.org/m?from=v1.10.0&amp;to=v1.11.0"`)
 	ask("", "/diff/a.org/m?from=master", 404)
 	ask("", "/diff/a.org/m?file=none", 404)
+}
+
+func TestLatestIsTheVersionThatTheHeaderNames(t *testing.T) {
+	t.Parallel()
+	f := storedtest.New()
+	f.Add("a.org/m@v1.0.0", nil)
+	f.Add("a.org/m@v1.1.0", nil)
+	ask := asker(t, f)
+
+	ask("", "/diff/a.org/m?from=v1.0.0&to=latest&format=json", 200, `"from": "v1.0.0"`, `"to": "v1.1.0"`)
+	ask("", "/diff/a.org/m?from=latest&to=v1.0.0&format=json", 200, `"from": "v1.1.0"`, `"to": "v1.0.0"`)
+	for _, query := range []string{"from=v1.1.0&to=latest", "from=v1.1.0", "from=latest&to=latest"} {
+		ask("", "/diff/a.org/m?"+query, 404, "v1.1.0 is the newest version that this mirror knows", "!o changes found")
+	}
+
+	f.Add("a.org/m@v1.2.0", nil).Zip = nil
+	ask("", "/diff/a.org/m?from=v1.1.0&to=latest", 404, "Fetch v1.2.0 and compare")
+	ask("", "/diff/a.org/m?from=v1.1.0", 404, "Fetch v1.2.0 and compare")
+	ask("", "/diff/a.org/m?from=v1.0.0&format=json", 200, `"to": "v1.1.0"`)
 }
 
 func TestUnparsedFileGivesNoAllClear(t *testing.T) {

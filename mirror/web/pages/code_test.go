@@ -47,6 +47,19 @@ func (s codeSite) want(reader, url string, status int, parts ...string) *httptes
 	return w
 }
 
+func TestDocsShowTheNoticesOfTheAuthor(t *testing.T) {
+	s := newCodeSite(t)
+	s.Add("a.org/tool@v1.0.0", map[string]string{
+		"main.go": "package main",
+		"go.mod":  "// Deprecated: use <b>.\nmodule a.org/tool\nretract v1.0.0 // it loses data\n",
+	})
+	s.want("", "/pkg/a.org/tool", 200, "it loses data", "use &lt;b&gt;.", "!go install")
+
+	s.Add("a.org/tool@v0.9.0", map[string]string{"main.go": "package main"})
+	s.want("", "/pkg/a.org/tool@v1.0.0", 200, "it loses data", "go install a.org/tool@latest")
+	s.want("", "/pkg/a.org/tool@v0.9.0", 200, "!it loses data", "go install a.org/tool@v0.9.0")
+}
+
 func TestLinksFollowTheReader(t *testing.T) {
 	s := newCodeSite(t)
 	for _, name := range strings.Fields(`corp.example.com/secret@v1.0.0 example.com/exact@v1.0.0 example.com/exact@v1.1.0
@@ -106,7 +119,7 @@ func TestFindPackage(t *testing.T) {
 	s.want("", "/pkg/example.com/m@v1.0.0/a/", 200, "Outer a.")
 	s.want("", "/pkg/example.com/m/v2/a@latest", 200, "Second a.")
 	s.want("", "/pkg/example.com/m", 200, "X runs.", ">cmd/x<")
-	s.want("", "/pkg/example.com/m/cmd/x", 200, "command x", "go install example.com/m/cmd/x@v1.0.0")
+	s.want("", "/pkg/example.com/m/cmd/x", 200, "command x", "go install example.com/m/cmd/x@latest")
 	s.want("", "/pkg/example.com/m/img", 200, "no Go packages")
 	s.want("", "/pkg/example.com/m/none", 404, "example.com/m@v1.0.0 has no package")
 	s.want("", "/pkg/example.com/m@v1.0.0/a/../..", 400)

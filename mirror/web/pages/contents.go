@@ -36,18 +36,16 @@ type contents struct {
 }
 
 type contentsKey struct {
-	module module.Version
-	// root is the site's URL prefix. It is part of the cache key because the README's links contain
-	// it.
-	root    string
+	module  module.Version
+	base    linkBase // the README's links depend on it
 	withZip bool
 }
 
 // contentsOf returns the go.mod, README, licences and packages for v's overview page. If v is
 // refused or has no zip, it reads only the go.mod. Opening a refused zip creates an audit record,
 // and an admin should be able to check a version's status without leaving one.
-func (s *overviewHandler) contentsOf(r *http.Request, v *stored.Version, root string) (*contents, error) {
-	key := contentsKey{module: v.Module, root: root, withZip: v.State() == stored.Verified}
+func (s *overviewHandler) contentsOf(r *http.Request, v *stored.Version, base linkBase) (*contents, error) {
+	key := contentsKey{module: v.Module, base: base, withZip: v.State() == stored.Verified}
 
 	// If a version is refused although no rule or removal applies, its files may come from an
 	// unrelated module that uses the same path. In that case, not even its go.mod is shown.
@@ -93,7 +91,7 @@ func (s *overviewHandler) contentsOf(r *http.Request, v *stored.Version, root st
 	}
 
 	if key.withZip {
-		if err := c.readZip(z, root); err != nil {
+		if err := c.readZip(z, base); err != nil {
 			return nil, err
 		}
 	}
@@ -124,7 +122,7 @@ func (c *contents) size() int64 {
 }
 
 // readZip fills in the packages, the licences and the README.
-func (c *contents) readZip(z *stored.Zip, root string) error {
+func (c *contents) readZip(z *stored.Zip, base linkBase) error {
 	packages, err := z.Packages("")
 	if err != nil {
 		return err
@@ -145,7 +143,7 @@ func (c *contents) readZip(z *stored.Zip, root string) error {
 	}
 
 	if name := findReadme(z.Module, ""); name != "" {
-		c.Readme, err = readDocument(z.Module, name, root)
+		c.Readme, err = readDocument(z.Module, name, base)
 	}
 	return err
 }

@@ -37,6 +37,14 @@ func (d docsPage) FoldsReadme() bool { return d.Body != "" && len(d.Document.HTM
 // Relative returns p's import path relative to the directory that the page shows.
 func (d docsPage) Relative(p browse.Package) string { return strings.TrimPrefix(p.Path, d.Path+"/") }
 
+// HasUsage reports whether the page has a line to copy: an import, or the command that installs a program.
+func (d docsPage) HasUsage() bool {
+	if d.Name == "main" {
+		return d.ModuleInfo.ToGet != ""
+	}
+	return d.Name != ""
+}
+
 // Command returns the name of the program that "go install" builds.
 func (d docsPage) Command() string {
 	prefix, _, _ := module.SplitPathVersion(d.Path)
@@ -87,7 +95,8 @@ func (p *codeHandler) serveDocs(w http.ResponseWriter, r *http.Request) error {
 	if page.Licence, err = licenceOf(zip.Module); err != nil {
 		return err
 	}
-	if page.Document, err = cachedDocument(zip.Module, findReadme(zip.Module, dir), page.Root); err != nil {
+	page.Document, err = cachedDocument(zip.Module, findReadme(zip.Module, dir), page.ModuleInfo.linkBase())
+	if err != nil {
 		return err
 	}
 

@@ -29,7 +29,11 @@ type moduleInfo struct {
 	ToGet      string          // see [stored.Version.ToGet]
 	Nested     []string
 	MoreNested bool
+
+	Retraction, Deprecation string // the author's reasons, or ""
 }
+
+func (m moduleInfo) linkBase() linkBase { return linkBase{root: m.Root, repository: m.Repository.Name} }
 
 // labelledTime is the date shown for a version: its release time if known, and otherwise the time
 // when the mirror stored it.
@@ -50,19 +54,29 @@ func moduleInfoOf(r *http.Request, modules *stored.Modules, v *stored.Version, r
 	info.NewerMajor = modules.NewerMajor(r, v.Module.Path)
 	info.Newer = modules.NewerListed(r, v)
 	info.ToGet = v.ToGet()
+	info.Retraction, info.Deprecation = v.Retraction(), v.Notices.Deprecated
+	info.Repository = repositoryOf(r, modules, v)
+
 	isStandIn := v.Module.Version == v.Default && v.Default != v.Latest && v.State() == stored.Verified
 	if isStandIn && !v.IsDefaultOmitted {
 		info.NewestZip = v.Default
 	}
 	info.Nested, info.MoreNested = modules.Nested(r, importPath, maxNested)
-
-	if u := modules.Repository(r, v); u != nil {
-		info.Repository.Name = u.Host + u.Path
-		if u.Scheme == "https" || u.Scheme == "http" {
-			info.Repository.URL = u.String()
-		}
-	}
 	return info
+}
+
+// repositoryOf returns the link to v's repository. It is zero if that is unknown.
+func repositoryOf(r *http.Request, modules *stored.Modules, v *stored.Version) link {
+	u := modules.Repository(r, v)
+	if u == nil {
+		return link{}
+	}
+
+	repository := link{Name: u.Host + u.Path}
+	if u.Scheme == "https" || u.Scheme == "http" {
+		repository.URL = u.String()
+	}
+	return repository
 }
 
 var legalName = sync.OnceValue(func() *regexp.Regexp {

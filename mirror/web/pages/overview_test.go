@@ -87,8 +87,10 @@ func TestOverview(t *testing.T) {
 		s.wants(path, 200, `<h2 id="readme-title">`, `href="/go/src/`+at+`/sub/a.go#L2"`, `href="/go/src/`+at+`/sub"`, "<a>out</a>",
 			`src="/go/modules/`+at+`/logo.png"`, `src="/go/modules/`+at+`/a.svg"`, `href="/go/modules/example.com/dep@v1.0.0"`,
 			"Permission &lt;is&gt; granted", "!>license.go<", `href="/go/pkg/example.com/M/sub@v1.2.0"`, "Package sub does things.",
-			"2026-11-26", "Verified against", "h1:zipv1.2.0", `href="/go/prove/example.com/!m@v1.2.0"`, "go get "+at)
+			"2026-11-26", "Verified against", "h1:zipv1.2.0", `href="/go/prove/example.com/!m@v1.2.0"`)
 	}
+	s.wants(at, 200, "go get "+at)
+	s.wants("example.com/M", 200, "go get example.com/M@latest")
 	s.wants("example.com/M?tab=versions", 200, "1 version stored", "n1", "not yet", "Committed")
 	if h := s.ask("GET", at+"/logo.png", "").Header(); h.Get("Content-Type") != "image/png" || h.Get("X-Content-Type-Options") != "nosniff" {
 		t.Errorf("the image has the headers %v", h)
@@ -153,10 +155,20 @@ func TestLatest(t *testing.T) {
 	s.Add("example.com/m@v1.0.1", nil).Refusal = &artifact.PolicyError{}
 	s.Add("example.com/m@v1.2.0", map[string]string{
 		"go.mod": "// Deprecated: use n.\nmodule example.com/m\nretract [v1.1.0, v1.1.9] // it loses data\n"}).Zip = nil
-	s.wants("example.com/m", 200, "go get example.com/m@v1.2.0", "This page shows v1.0.0", "use n.", "!it loses data")
-	s.wants("example.com/m@v1.1.0", 200, "it loses data", "Latest: v1.2.0", "go get example.com/m@v1.2.0")
+	s.wants("example.com/m", 200, "go get example.com/m@latest", "This page shows v1.0.0", "use n.", "!it loses data")
+	s.wants("example.com/m@v1.1.0", 200, "it loses data", "Newest known: v1.2.0", "go get example.com/m@latest")
 	s.wants("example.com/m@v1.0.0", 200, "go get example.com/m@v1.0.0")
 	s.wants("example.com/m@v1.2.0", 200, "go.mod only", "Fetch v1.2.0")
+}
+
+// Git omits the +incompatible versions once a module has a go.mod, although their tags remain.
+func TestUnlistedVersionIsNotCalledDeleted(t *testing.T) {
+	s := newOverviewSite(t)
+	s.Add("example.com/m@v1.1.0", nil)
+	s.Add("example.com/m@v2.0.0+incompatible", nil).Withdrawn = true
+
+	s.wants("example.com/m@v2.0.0+incompatible", 200, "unlisted<", "no longer lists it", "!deleted")
+	s.wants("example.com/m@v2.0.0+incompatible?format=json", 200, `"unlisted": true`, "!Deleted")
 }
 
 // A reader without the right gets the same answer whether or not the module exists.

@@ -1,6 +1,7 @@
 package pages
 
 import (
+	"fmt"
 	"path"
 	"strings"
 
@@ -43,12 +44,11 @@ func isMarkdown(name string) bool {
 	return ext == ".md" || ext == ".markdown"
 }
 
-// readDocument renders a README or Markdown file. The root argument is the URL prefix for its
-// links.
-func readDocument(m *browse.Module, name, root string) (*textFile, error) {
+// readDocument renders a README or Markdown file.
+func readDocument(m *browse.Module, name string, base linkBase) (*textFile, error) {
 	render := markdown.Plain
 	if isMarkdown(name) {
-		links := newReadmeLinks(m, name, root)
+		links := newReadmeLinks(m, name, base)
 		options := markdown.Options{
 			IDPrefix: readmePrefix,
 			Demote:   true,
@@ -63,13 +63,14 @@ func readDocument(m *browse.Module, name, root string) (*textFile, error) {
 }
 
 // cachedDocument is like readDocument, but caches the result. It returns nil if name is empty.
-func cachedDocument(m *browse.Module, name, root string) (*textFile, error) {
+func cachedDocument(m *browse.Module, name string, base linkBase) (*textFile, error) {
 	if name == "" {
 		return nil, nil
 	}
 
-	return browse.Cached(m, "document "+root+" "+name, func() (*textFile, int, error) {
-		f, err := readDocument(m, name, root)
+	key := fmt.Sprintf("document %q %q %s", base.root, base.repository, name)
+	return browse.Cached(m, key, func() (*textFile, int, error) {
+		f, err := readDocument(m, name, base)
 		return f, 1024 + 2*len(f.HTML), err
 	})
 }

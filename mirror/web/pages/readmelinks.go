@@ -16,19 +16,25 @@ import (
 
 const maxDirDepth = 6 // how many directories deep in its repository a module is looked for
 
+// linkBase is what the links of a README depend on, besides the module's zip.
+type linkBase struct {
+	root       string // the site's URL prefix
+	repository string // its host and path, or "" if unknown; a vanity path does not show it
+}
+
 // readmeLinks resolves the links and images of a README. Their author wrote them for the
 // repository, of which the module may be only a directory.
 type readmeLinks struct {
+	linkBase
 	module *browse.Module
 	readme string // path of the README in the module
-	root   string // the site's URL prefix
 
 	gitHub string   // the repository, such as "github.com/a/b", if the module's path names one
 	dirs   []string // the directories of the repository that the module can be in; "" is its root
 }
 
-func newReadmeLinks(m *browse.Module, readme, root string) readmeLinks {
-	l := readmeLinks{module: m, readme: readme, root: root}
+func newReadmeLinks(m *browse.Module, readme string, at linkBase) readmeLinks {
+	l := readmeLinks{linkBase: at, module: m, readme: readme}
 
 	// The module a.org/r/sub/v2 is in sub or in sub/v2.
 	base, major, _ := module.SplitPathVersion(m.Version.Path)
@@ -153,7 +159,8 @@ func (l readmeLinks) ownFile(u *url.URL) string {
 	}
 
 	repository, file := strings.ToLower(host+m[1]), m[2]
-	if !strings.HasPrefix(strings.ToLower(l.module.Version.Path)+"/", repository+"/") {
+	isInPath := strings.HasPrefix(strings.ToLower(l.module.Version.Path)+"/", repository+"/")
+	if !isInPath && !strings.EqualFold(repository, l.repository) {
 		return ""
 	}
 	return file

@@ -27,6 +27,20 @@ func TestReadmeLinksAreRelativeToTheRepository(t *testing.T) {
 	s.want("", "/src/a.org/r/out@v1.0.0/", 200, "<a>link</a>")
 }
 
+func TestPicturesOfAVanityPathComeFromItsZipOnceTheRepositoryIsKnown(t *testing.T) {
+	s := newCodeSite(t)
+	v := s.Add("a.org/age@v1.0.0", map[string]string{
+		"README.md": "![own](https://github.com/O/age/blob/main/logo.svg) ![fork](https://github.com/p/age/blob/main/logo.svg)",
+		"logo.svg":  "<svg/>",
+	})
+	s.want("", "/pkg/a.org/age", 200, `<span class="image">own`)
+
+	v.Info = []byte(`{"Origin": {"URL": "https://github.com/o/age.git"}}`)
+	for _, page := range []string{"/pkg/a.org/age", "/src/a.org/age@v1.0.0/"} {
+		s.want("", page, 200, `/modules/a.org/age@v1.0.0/logo.svg" alt="own"`, `<span class="image">fork`)
+	}
+}
+
 func TestPicturesAtTheModulesOwnRepositoryComeFromItsZip(t *testing.T) {
 	s := newCodeSite(t)
 	for _, c := range []struct {

@@ -245,9 +245,21 @@ func (p *searchHandler) addHits(r *http.Request, hits []index.Hit, data *searchR
 		row := searchHit{Hit: h, Summary: data.All.Modules[h.Module], Described: h.Version}
 		if v, err := p.config.Stored.Find(r, module.Version{Path: h.Module, Version: h.Version}); err == nil {
 			row.Latest, row.Described = v.Latest, v.Module.Version
-			row.Badges = slices.DeleteFunc(v.Header(data.Frame, "").Badges,
-				func(b layout.Badge) bool { return b.State == layout.OK })
+			isModuleRow := h.Package == "" && data.Advisory == ""
+			row.Badges = badgesOf(v, isModuleRow)
 		}
 		data.Hits = append(data.Hits, row)
 	}
+}
+
+// badgesOf returns the warnings about v for a row of the results. The row of a module begins with its
+// latest version. If that is not v, the badges name v.
+func badgesOf(v *stored.Version, isModuleRow bool) []layout.Badge {
+	badges := slices.DeleteFunc(v.Badges(), func(b layout.Badge) bool { return b.State == layout.OK })
+	if isModuleRow && v.Latest != "" && v.Latest != v.Module.Version {
+		for i, b := range badges {
+			badges[i].Text = v.Module.Version + ": " + b.Text
+		}
+	}
+	return append(badges, v.ModuleBadges()...)
 }

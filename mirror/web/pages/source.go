@@ -118,7 +118,9 @@ func (p *codeHandler) serveSource(w http.ResponseWriter, r *http.Request) error 
 	default:
 		body = page.Source.Lines
 	}
-	if page.Document, err = cachedDocument(zip.Module, document, page.Root); err != nil {
+
+	base := linkBase{root: page.Root, repository: repositoryOf(r, p.modules, v).Name}
+	if page.Document, err = cachedDocument(zip.Module, document, base); err != nil {
 		return err
 	}
 	return p.render(w, r, templateName, page, body, browse.Links{})

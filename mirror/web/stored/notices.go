@@ -2,6 +2,7 @@ package stored
 
 import (
 	"bytes"
+	"cmp"
 	"net/http"
 	"strings"
 
@@ -42,6 +43,15 @@ func (n *Notices) Retraction(version string) (reason string, ok bool) {
 		}
 	}
 	return "", true
+}
+
+// Retraction returns the reason why v is retracted, or "" if it is not.
+func (v *Version) Retraction() string {
+	reason, ok := v.Notices.Retraction(v.Module.Version)
+	if !ok {
+		return ""
+	}
+	return cmp.Or(reason, "The author gave no reason.")
 }
 
 // noticesOf returns the notices of a module, from the go.mod files that from names. Mostly, that is

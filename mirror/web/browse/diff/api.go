@@ -116,10 +116,29 @@ func (r *Report) compareAPI(ctx context.Context, from, to *browse.Module) {
 
 	c.comparePublic(ctx, c.affectedPublicDirs(ctx, changedDirs))
 	slices.SortFunc(r.API, func(a, b Package) int { return cmp.Compare(a.Path, b.Path) })
+	c.reportForeign()
+}
 
-	if len(c.foreign) > 0 {
+// reportForeign names the packages of other modules on which the API depends. It advises a comparison
+// only for those whose requirement has changed.
+func (c *apiComparison) reportForeign() {
+	var changed, others []string
+	for _, path := range slices.Sorted(maps.Keys(c.foreign)) {
+		provides := func(q Requirement) bool { return q.Change != Removed && strings.HasPrefix(path+"/", q.Path+"/") }
+		if slices.ContainsFunc(c.Requirements, provides) {
+			changed = append(changed, path)
+		} else {
+			others = append(others, path)
+		}
+	}
+
+	if len(changed) > 0 {
 		c.addProblem("The requirements have changed, and the API depends on packages of other modules. "+
-			"Compare those too: %s.", strings.Join(slices.Sorted(maps.Keys(c.foreign)), ", "))
+			"Compare those too: %s.", strings.Join(changed, ", "))
+	}
+	if len(others) > 0 {
+		c.addProblem("The API depends on packages that may expose the types of a changed requirement: %s.",
+			strings.Join(others, ", "))
 	}
 }
 

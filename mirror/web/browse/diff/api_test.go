@@ -149,7 +149,7 @@ func TestAPIIsIncompleteIfItDependsOnWhatWasNotCompared(t *testing.T) {
 	for name, c := range map[string]struct{ decls, want string }{
 		"an upgraded module":          {`import "b.org/dep/p"; type T = p.T`, "those too: b.org/dep/p."},
 		"through an internal package": {`import "a.org/m/internal/uses"; var V uses.T`, "those too: b.org/dep."},
-		"a module that may expose it": {`import "b.org/other"; type T struct{ other.T }`, "those too: b.org/other."},
+		"a module that may expose it": {`import "b.org/other"; type T struct{ other.T }`, "of a changed requirement: b.org/other."},
 		"a syntax error":              {`import "b.org/dep/p"; func (`, "has an error"},
 
 		"only in a function":   {`import "b.org/dep/p"; func F() { p.F() }`, ""},

@@ -48,10 +48,11 @@ type Fake struct {
 // Version is a module version in a Fake. A test may modify it before making requests.
 type Version struct {
 	Mod, Zip   []byte // file contents; if Zip is nil, only the go.mod is stored
+	Info       []byte // may be nil
 	Refusal    error
 	Advisories []stored.Advisory
 	Upstream   bool          // the version is not stored yet, but can be fetched
-	Withdrawn  bool          // its tag was deleted
+	Withdrawn  bool          // its source no longer lists it
 	Branch     string        // a branch name that resolves to this version
 	Age        time.Duration // subtracted from [Released] to give this version's release time
 }
@@ -252,6 +253,9 @@ func (f *Fake) Status(r *http.Request, mv module.Version) (s mirror.Status, err 
 		s.ModSum, s.ZipSum = "h1:mod"+mv.Version, "h1:zip"+mv.Version
 		s.Mod = artifact.RefOf(v.Mod)
 		s.Record = artifact.Record{Database: "sum.example.com", ID: 44212345, Text: []byte("record")}
+		if v.Info != nil {
+			s.Info = artifact.RefOf(v.Info)
+		}
 		if v.Zip != nil {
 			s.Zip = artifact.RefOf(v.Zip)
 		}
@@ -263,6 +267,9 @@ func (f *Fake) Status(r *http.Request, mv module.Version) (s mirror.Status, err 
 func (f *Fake) Open(r *http.Request, mv module.Version, k artifact.Kind) (*mirror.Content, error) {
 	if k == artifact.Mod {
 		return f.open(r, mv, f.lookup(mv).Mod)
+	}
+	if k == artifact.Info {
+		return f.open(r, mv, f.lookup(mv).Info)
 	}
 	if err := f.MayRead(r, mv.Path); err != nil {
 		return nil, err
