@@ -31,7 +31,7 @@ var mayOpenFiles = map[string]string{
 	"mirror/guard/advisory/signed.go":                 "state of a node",
 	"mirror/guard/advisory/source.go":                 "feeds, as streams with their own limit and decoding",
 	"mirror/guard/ledger/file.go":                     "state of a node",
-	"mirror/guard/ledger/restored.go":                 "state of a node",
+	"mirror/guard/ledger/peercopy.go":                 "state of a node",
 	"mirror/remote/edge/client.go":                    "state of a node",
 	"mirror/store/gate/spread.go":                     "state of a node",
 	"mirror/store/gate/temporary.go":                  "state of a node",

@@ -16,7 +16,7 @@ func edgeRow(client, path string, count int64) Row {
 	return Row{Client: client, Module: path, Version: "v1.0.0", First: now, Last: now, Count: count}
 }
 
-func receive(t *testing.T, l *Ledger, edge, instance string, rows ...Row) {
+func receiveRows(t *testing.T, l *Ledger, edge, instance string, rows ...Row) {
 	t.Helper()
 	if err := l.Receive(t.Context(), edge, instance, rows); err != nil {
 		t.Fatal(err)
@@ -47,17 +47,17 @@ func TestRowsOfEdgesCountOnce(t *testing.T) {
 	config := Config{Dir: t.TempDir() + "/ledger"}
 	a, b := Open(config), Open(Config{Dir: t.TempDir()})
 	defer b.Close()
-	receive(t, a, "paris", "AAAAAAAA", edgeRow("token ci", m, 2))
-	receive(t, b, "paris", "AAAAAAAA", edgeRow("token ci", m, 2)) // the first answer was lost
-	receive(t, a, "paris", "AAAAAAAA", edgeRow("token ci", m, 5))
-	receive(t, a, "paris", "AAAAAAAA", edgeRow("token ci", m, 3)) // it was overtaken
-	receive(t, b, "paris", "BBBBBBBB", edgeRow("token ci", m, 10))
-	receive(t, a, "Paris", "AAAAAAAA", edgeRow("token ci", m, 100), edgeRow("10.0.0.1", m, 1))
+	receiveRows(t, a, "paris", "AAAAAAAA", edgeRow("token ci", m, 2))
+	receiveRows(t, b, "paris", "AAAAAAAA", edgeRow("token ci", m, 2)) // the first answer was lost
+	receiveRows(t, a, "paris", "AAAAAAAA", edgeRow("token ci", m, 5))
+	receiveRows(t, a, "paris", "AAAAAAAA", edgeRow("token ci", m, 3)) // it was overtaken
+	receiveRows(t, b, "paris", "BBBBBBBB", edgeRow("token ci", m, 10))
+	receiveRows(t, a, "Paris", "AAAAAAAA", edgeRow("token ci", m, 100), edgeRow("10.0.0.1", m, 1))
 	b.Record("token ci", module.Version{Path: m, Version: "v1.0.0"}, "", time.Now())
 	a.Close()
 	a = Open(config)
 	defer a.Close()
-	receive(t, a, "paris", "AAAAAAAA", edgeRow("token ci", m, 5)) // the edge has restarted too
+	receiveRows(t, a, "paris", "AAAAAAAA", edgeRow("token ci", m, 5)) // the edge has restarted too
 
 	want := []string{"token ci  1", "token ci Paris 100", "token ci paris 15"}
 	if got, warnings := merged(t, Query{Client: "ci"}, a, b); !slices.Equal(got, want) || warnings != nil {
@@ -71,12 +71,12 @@ func TestEdgeDisplacesOnlyItsOwnRows(t *testing.T) {
 	defer l.Close()
 	old := edgeRow("token ci", "example.com/m", 1)
 	old.Last = old.Last.Add(-time.Hour)
-	receive(t, l, "paris", "AAAAAAAA", old)
+	receiveRows(t, l, "paris", "AAAAAAAA", old)
 	l.Record("token ci", module.Version{Path: old.Module, Version: old.Version}, "", old.Last)
 	for i := range 2000 {
-		receive(t, l, "stolen", fmt.Sprintf("%08d", i), edgeRow(fmt.Sprint("c", i), fmt.Sprint("example.com/m", i), 1))
+		receiveRows(t, l, "stolen", fmt.Sprintf("%08d", i), edgeRow(fmt.Sprint("c", i), fmt.Sprint("example.com/m", i), 1))
 	}
-	receive(t, l, "stolen", "AAAAAAAA", edgeRow("a\n00000000\tforged", "", 1), edgeRow("negative", "example.com/m", -1))
+	receiveRows(t, l, "stolen", "AAAAAAAA", edgeRow("a\n00000000\tforged", "", 1), edgeRow("negative", "example.com/m", -1))
 
 	got, warnings := merged(t, Query{Match: "example.com/m"}, l)
 	if want := []string{"token ci  1", "token ci paris 1"}; !slices.Equal(got, want) {
@@ -145,7 +145,7 @@ func TestLedgerNamesNodeThatServedOnlyEdges(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	old := Open(Config{Dir: dir, Node: "old"})
-	receive(t, old, "paris", "AAAAAAAA", edgeRow("token ci", "example.com/m", 1))
+	receiveRows(t, old, "paris", "AAAAAAAA", edgeRow("token ci", "example.com/m", 1))
 	old.Close()
 
 	l := Open(Config{Dir: dir, Node: "new"})

@@ -24,12 +24,15 @@
 //   - Rows sent by an edge (a cache in front of this mirror) are counted once, and can evict only
 //     rows of the same edge; see [Ledger.Receive].
 //   - Rows copied from a former member are counted once; see [Ledger.Import].
+//   - Other nodes, backups and buckets get the rows as a stream (stream.go), never as a whole in memory.
+//   - The copies of other nodes' rows expire when the ledger's own rows do; see [Copies].
 //   - The addresses from which tokens were used have their own file and memory limit (addresses.go).
 package ledger
 
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"log/slog"
 	"sync"
 	"sync/atomic"
@@ -50,6 +53,7 @@ const (
 type Config struct {
 	Dir        string                 // created when the first row is saved
 	Node       string                 // the id of this node; see [Coverage.Nodes]
+	Name       string                 // the name of this node, for messages about copies of its rows
 	Keep       time.Duration          // how long a row stays after its last request
 	Size       int64                  // the memory limit in bytes
 	CheckSpace func(need int64) error // returns an error if the disk must not be written now
@@ -57,6 +61,9 @@ type Config struct {
 
 	// Now returns the cluster time, and whether it is confirmed. The default is this node's clock.
 	Now func() (now time.Time, ok bool)
+
+	ticker     *ticker // shared by all parts of a ledger
+	isInMemory bool    // the ledger has no files and no goroutines, and needs no Close
 }
 
 // Ledger records which clients fetched, or were refused, which module versions on one node.
@@ -76,9 +83,14 @@ type Ledger struct {
 
 	loadErr error // set before loaded is closed
 	failing atomic.Bool
+	expired atomic.Uint32 // the Unix time before which the last expiry has removed all rows
 
 	nodesMu sync.Mutex
 	nodes   []string // those that the file names; guarded by nodesMu
+	others  Coverage // its Copied and FormerClusters; guarded by nodesMu
+
+	covering     sync.Mutex    // held while the files of others are written
+	coverageTick atomic.Uint32 // the tick at which nodes or others last changed
 }
 
 // Row counts the requests of one client for one version.
@@ -103,6 +115,7 @@ type Row struct {
 
 // Open starts a ledger. It reads the file in the background.
 func Open(c Config) *Ledger {
+	c.ticker = &ticker{run: rand.Text()}
 	l := newLedger(c, noEdge)
 	l.addresses = startAddresses(c)
 	return l.start()
@@ -122,7 +135,7 @@ func newLedger(c Config, edge string) *Ledger {
 		c.CheckSpace = func(int64) error { return nil }
 	}
 
-	return &Ledger{
+	l := &Ledger{
 		config:  c,
 		fetched: newTable(Fetched, c.Size-c.Size/8),
 		refused: newTable(Refused, c.Size/8),
@@ -132,10 +145,22 @@ func newLedger(c Config, edge string) *Ledger {
 		done:    make(chan struct{}),
 		saves:   make(chan chan<- error),
 	}
+	for _, t := range l.tables() {
+		t.ticker = c.ticker
+		if edge == formerMembers {
+			t.origins = map[string]bool{}
+		}
+	}
+	return l
 }
 
 // start starts the writer goroutine, and returns l.
 func (l *Ledger) start() *Ledger {
+	if l.config.isInMemory {
+		close(l.loaded)
+		return l
+	}
+
 	ctx, stop := context.WithCancel(context.Background())
 	l.stop = stop
 
