@@ -53,6 +53,8 @@ type RestoreReport struct {
 	DamagedPrivate []string `json:"damagedPrivate,omitempty"`
 	// Warnings describes further damage of the backup.
 	Warnings []string `json:"warnings,omitempty"`
+	// LedgerUntil is the time up to which the backup has the download history; zero if it has none.
+	LedgerUntil time.Time `json:"ledgerUntil,omitzero"`
 	// Steps lists what the operator must do next, in order. A drill has none.
 	Steps []Step `json:"steps,omitempty"`
 	// OldNodes has the addresses of the internal ports of the backup's cluster.
@@ -137,6 +139,9 @@ func (r RestoreReport) printChecked(w io.Writer) {
 			units.Count(r.Checked.Blobs, "blob"), disk.Size(r.Checked.Bytes))
 	}
 	fmt.Fprintln(w)
+	if !r.LedgerUntil.IsZero() {
+		fmt.Fprintf(w, "checked: the download history up to %s\n", formatMoment(r.LedgerUntil))
+	}
 
 	for _, d := range m.Databases {
 		if r.Continuous != nil && slices.Contains(r.Continuous.NoHead, d.Name) {
