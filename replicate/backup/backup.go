@@ -2,9 +2,9 @@
 // stopped node.
 //
 // A backup is a snapshot of the catalog, every blob that the catalog refers to, and the tiles that
-// verify the records. It must be kept secret: it contains private modules, and the key with which
-// the cluster signs bundles and the rules for edges. It contains neither the cluster token nor the
-// signing key of the cluster's own checksum database.
+// verify the records. It must be kept secret: it contains private modules, the download history,
+// and the key with which the cluster signs bundles and the rules for edges. It contains neither the
+// cluster token nor the signing key of the cluster's own checksum database.
 //
 // A backup is a directory with one generation per snapshot, or a tar with the same file names:
 //
@@ -13,6 +13,7 @@
 //	sumdb/<name>/tile/8/<level>/<n>   tiles, as in a data directory; also shared
 //	generations/<time>/catalog.db     the snapshot
 //	generations/<time>/manifest.json  description and checksums of the generation
+//	ledger.gz                         the download history at the last backup (ledger.go)
 //	tmp/, generations/.making-…       files that are being written
 //	quarantine/, trash/               empty; the blob store creates them
 //
@@ -24,6 +25,7 @@
 //	index.json                               the list of files, not encrypted
 //	packs/<from>-<through>-<random>.tar.age  blobs and tiles of versions last changed at these seqs
 //	generations/<time>.tar.age               catalog.db and manifest.json
+//	ledger.gz.age                            the download history at the last backup
 //
 // The index is not encrypted because the next backup must find out what is already stored, and has
 // no key to decrypt anything. Blob names are encrypted too, because the SHA-256 of a public zip
@@ -245,12 +247,14 @@ type Report struct {
 	Fallback string  `json:"fallback,omitempty"`
 	Warning  string  `json:"warning,omitempty"`
 	Seconds  float64 `json:"seconds"`
+	// LedgerWarnings says which download history the backup lacks.
+	LedgerWarnings []string `json:"ledgerWarnings,omitempty"`
 }
 
 // Print writes the report in human-readable form.
 func (r Report) Print(w io.Writer) error {
 	m := r.Manifest
-	for _, h := range r.Healed {
+	for _, h := range slices.Concat(r.Healed, r.LedgerWarnings) {
 		fmt.Fprintf(w, "! %s\n", h)
 	}
 	printSome(w, "! archived older generation, which this backup does not need", r.ArchivedGenerations)

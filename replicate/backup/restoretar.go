@@ -2,6 +2,7 @@ package backup
 
 import (
 	"archive/tar"
+	"bufio"
 	"bytes"
 	"context"
 	"errors"
@@ -29,6 +30,11 @@ type tarSource struct {
 	tar    *tar.Reader
 
 	isEncrypted bool
+
+	// These fields are set only for a backup that is one tar.
+	buffered *bufio.Reader // the same as stream
+	ledger   *ledgerCollector
+	fileSize int64 // of the current file
 }
 
 // openTarSource opens a tar, which may be encrypted. It takes ownership of the reader, and closes
@@ -38,7 +44,8 @@ func openTarSource(name string, in io.ReadCloser, ids Identities) (*tarSource, e
 	if err != nil {
 		return nil, errors.Join(err, in.Close())
 	}
-	return &tarSource{name: name, stream: plain, close: in.Close, isEncrypted: isEncrypted}, nil
+	buffered := bufio.NewReaderSize(plain, maxPiece)
+	return &tarSource{name: name, stream: buffered, buffered: buffered, close: in.Close, isEncrypted: isEncrypted}, nil
 }
 
 func (s *tarSource) String() string { return s.name }
@@ -48,7 +55,14 @@ func (s *tarSource) Close() error { return s.close() }
 // next returns the header of the next file. EOF is an error, because callers stop at the manifest,
 // which must be the last file.
 func (s *tarSource) next() (*tar.Header, error) {
+	if s.ledger != nil { // the caller has read the current file to its end
+		s.ledger.collect(s.buffered, s.fileSize)
+	}
+
 	h, err := s.tar.Next()
+	if err == nil {
+		s.fileSize = h.Size
+	}
 	if err == io.EOF {
 		return nil, fmt.Errorf("it is truncated: there is no %s at the end: %w", manifestName, artifact.ErrVerification)
 	}
@@ -106,6 +120,7 @@ func (s *tarSource) matches(Manifest) error { return nil }
 
 func (s *tarSource) fill(ctx context.Context, to *copier, store *store.Store, work string,
 	c *checkedCatalog) (m Manifest, err error) {
+	s.ledger = newLedgerCollector(work)
 	in := &tarUnpacker{tarSource: s, copier: to, store: store, checkedCatalog: c}
 	err = in.run(ctx, work, func() (err error) {
 		m, err = in.unpackFiles()

@@ -20,6 +20,9 @@ import (
 type Source struct {
 	Stale    string // if not empty, why the catalog may lack committed changes
 	Fallback string // if not empty, why the catalog comes from a node other than the chosen one
+	// Ledger writes the download history, as a stream of package ledger. It may be nil. Its error matches
+	// [artifact.ErrPolicy] if the node keeps no history.
+	Ledger func(context.Context, io.Writer) error
 
 	name string // describes the source in messages
 	node string // id of the node
@@ -70,7 +73,7 @@ func FromStopped(ctx context.Context, dir string, cat *replicate.Catalog) (*Sour
 		return nil, err
 	}
 
-	s := &Source{name: "the stopped node in " + dir, node: st.ID}
+	s := &Source{name: "the stopped node in " + dir, node: st.ID, Ledger: stoppedLedger(dir, st.ID)}
 	s.catalog = func(ctx context.Context, path string) error {
 		r, w := io.Pipe()
 		go func() { _ = w.CloseWithError(cat.Send(ctx, w)) }()

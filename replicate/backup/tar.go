@@ -56,6 +56,9 @@ func (m *maker) toTar(ctx context.Context, w io.Writer, dir string, recipients *
 		if err := t.addFile(ctx, catalog.Name, filepath.Join(work, catalog.Name)); err != nil {
 			return err
 		}
+		if t.ledger = m.spoolLedger(ctx, work, c, out); t.ledger != nil {
+			defer t.ledger.stream.Close()
+		}
 		if err := m.tarBlobs(ctx, t, work, c.blobs); err != nil {
 			return err
 		}
@@ -102,10 +105,17 @@ func (m *maker) tarBlobs(ctx context.Context, t tarWriter, work string, blobs *b
 // tarWriter writes the files of a backup to a tar archive.
 type tarWriter struct {
 	*tar.Writer
-	made time.Time // when the backup was made; used as every file's modification time
+	made   time.Time     // when the backup was made; used as every file's modification time
+	ledger *ledgerPieces // may be nil
 }
 
 func (t tarWriter) add(name string, size int64, r io.Reader) error {
+	if t.ledger != nil {
+		if err := t.ledger.writeBefore(name); err != nil {
+			return fmt.Errorf("write the download history: %w", err)
+		}
+	}
+
 	h := &tar.Header{Typeflag: tar.TypeReg, Name: name, Size: size, Mode: 0o600, ModTime: t.made.Truncate(time.Second)}
 	if err := t.WriteHeader(h); err != nil {
 		return fmt.Errorf("%s: %w", name, err)

@@ -25,6 +25,7 @@ const (
 	jobBlobs
 	jobTiles
 	jobPrune
+	jobLedger
 )
 
 // failureMessages holds the message to report when each job keeps failing.
@@ -34,6 +35,7 @@ var failureMessages = [...]string{
 	jobBlobs:   "blobs cannot be uploaded to the bucket",
 	jobTiles:   "tiles cannot be uploaded to the bucket",
 	jobPrune:   "the history of the catalog in the bucket is incomplete, or cannot be pruned",
+	jobLedger:  "the download history cannot be written to the bucket",
 }
 
 // A failure or delay is reported by [Writer.Problems] once it has lasted this long.

@@ -15,7 +15,7 @@ import (
 	"modmirror/mirror/store/bucket"
 )
 
-// Config configures a [Writer]. All fields are required.
+// Config configures a [Writer]. All fields but Ledger are required.
 type Config struct {
 	Cluster
 	Bucket bucket.Store
@@ -23,6 +23,7 @@ type Config struct {
 	Keep   time.Duration // how far back a restore can go
 	Blobs  *store.Store  // its directory also holds the tiles and temporary catalog snapshots
 	Space  *disk.Space
+	Ledger *Ledger
 	// Damaged is called when the local copy of a blob turns out to be corrupt, so that the node can
 	// repair it.
 	Damaged func(ctx context.Context, m artifact.Manifest, k artifact.Kind, why error)
@@ -40,6 +41,8 @@ type Writer struct {
 		rules rulesVersion
 		comparison
 	}
+
+	ledger *ledgerUploader // for Flush; may be nil; guarded by running
 
 	// confirmedOwner is true if the last check found that this cluster wrote the newest segment.
 	confirmedOwner atomic.Bool
@@ -124,6 +127,11 @@ func (w *Writer) lead(ctx context.Context) {
 	g.Go(func() { w.watchClaims(leaderCtx) })
 	g.Go(func() { w.repeat(leaderCtx, jobBlobs, (&blobUploader{w: w}).round) })
 	g.Go(func() { w.repeat(leaderCtx, jobTiles, (&tileUploader{w: w}).round) })
+	if w.config.Ledger != nil {
+		uploader := &ledgerUploader{w: w}
+		w.ledger = uploader
+		g.Go(func() { w.repeat(leaderCtx, jobLedger, uploader.round) })
+	}
 	g.Go(func() {
 		if task.Sleep(leaderCtx, firstPrune) {
 			w.repeat(leaderCtx, jobPrune, w.prune)
@@ -132,6 +140,7 @@ func (w *Writer) lead(ctx context.Context) {
 
 	for w.pause(ctx) {
 		if !w.config.Replica.IsActiveLeader() {
+			w.ledger = nil // another leader continues its objects
 			break
 		}
 	}
@@ -194,6 +203,10 @@ func (w *Writer) Flush(ctx context.Context) (err error) {
 	// (shipper.round), so that the backup includes that commit.
 	for _, run := range []round{(&blobUploader{w: w}).round, shipper.round, (&tileUploader{w: w}).round} {
 		_, roundErr := run(ctx)
+		err = errors.Join(err, roundErr)
+	}
+	if w.ledger != nil {
+		_, roundErr := w.ledger.round(ctx)
 		err = errors.Join(err, roundErr)
 	}
 	return err
