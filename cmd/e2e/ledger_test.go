@@ -9,6 +9,7 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -109,6 +110,15 @@ func TestWhoAndAffected(t *testing.T) {
 	prints(downloads, "affected", "--csv")
 }
 
+// deleteLedgerCopies leaves each node with only its own download history.
+func deleteLedgerCopies(t *testing.T, s *harness.Cluster) {
+	t.Helper()
+	for _, n := range s.Nodes {
+		dir := filepath.Join(n.Dir, "ledger", "copies")
+		s.WaitFor("the removal of "+dir, func() bool { return os.RemoveAll(dir) == nil }, n.Output)
+	}
+}
+
 func TestLostLedgerGivesNoAllClear(t *testing.T) {
 	t.Parallel()
 	s := harness.PolicySite{Cluster: harness.NewCluster(t, 3)}
@@ -132,6 +142,7 @@ func TestLostLedgerGivesNoAllClear(t *testing.T) {
 	s.WantStatus(lost.Process, modAt(unbuilt), 200)
 	waitOutput(0, "127.0.0.1", "who")
 	s.MustStop(lost.Process)
+	deleteLedgerCopies(t, s.Cluster)
 	waitOutput(0, "", "cluster", "remove", lost.Name, "--yes")
 
 	// The loss has its time as soon as it lies outside a period.

@@ -29,6 +29,7 @@ func TestRestoreOfThreeNodesKeepsRevocationAndLedgers(t *testing.T) {
 	wantFailure(s.Site, "not yet in force on 1 node", s.ArgsFor(newest, "token", "revoke", "leaked")...)
 	s.MustStop(other.Process)
 	s.MustStop(newest.Process)
+	deleteLedgerCopies(t, s.Cluster)
 
 	s.WantContains(s.MustRun(restoreArgs(s.Site, backup, behind.Dir, "--replace")...),
 		"If its last entry is after term", "cluster reset --keep-blobs --force here")

@@ -42,6 +42,7 @@ func openBackup(n *Node) (*bucket.Backup, error) {
 		WAN:      n.storage.peers.WAN,
 		Store:    n.storage.store,
 		Space:    n.disk,
+		Ledger:   ledgerForBucket(n),
 		Settle:   n.catalog().Settle,
 		Syncer:   func() *upkeep.Syncer { return n.later.modules.Syncer },
 		Log:      n.log,

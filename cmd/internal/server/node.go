@@ -122,6 +122,7 @@ type Node struct {
 	centre    *sites.Centre // signs this cluster's rules for other sites
 	edges     *centre.Server
 	ledger    *ledger.Queries
+	copier    *ledger.Copier
 	policy    *policy.Policies
 	tagAlarm  *movedtags.Alarm
 	exposures *exposure.Watcher
@@ -191,7 +192,7 @@ func (n *Node) openServices() (err error) {
 		return err
 	}
 
-	n.ledger = newLedger(n)
+	n.ledger, n.copier = newLedger(n), newLedgerCopier(n)
 	n.policy = policy.NewPolicies(n.cluster.Raft, n.rules.enforcer, n.modules.Guard, n.rules.centreRules, n.ledger)
 	n.exposures = n.policy.NewWatcher(policy.WatcherConfig{
 		Node: n.name(), IsLeader: n.isLeader, IsPrivate: n.isPrivate, Log: n.log,

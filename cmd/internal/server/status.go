@@ -50,7 +50,8 @@ func newReporter(n *Node) *reporter {
 		r.checks = append(r.checks, func(_ context.Context, l *problem.List) { n.role.records.Problems(l) })
 	}
 	r.checks = append(r.checks, r.checkSources, n.ledger.Problems, r.checkCertificates, n.logins.Expiry.Problems,
-		r.checkDisk, r.checkTimers, r.checkAudit, n.logs.problems, r.delays.problems, n.modules.Fetcher.Slow.Problems)
+		r.checkDisk, r.checkTimers, r.checkAudit, n.logs.problems, r.delays.problems, n.modules.Fetcher.Slow.Problems,
+		n.copier.Problems)
 
 	n.registerSourceMetrics()
 	n.parts.onRun(r.poll)
