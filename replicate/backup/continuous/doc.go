@@ -42,7 +42,7 @@
 //	a tile, about two per new version   1 PUT, 1 GET
 //	a segment, at most one in 4 s       1 PUT, 1 GET, 1 LIST, later 1 DELETE
 //	the marker, at most once in 30 s    1 PUT, 1 GET
-//	the ledger, at most once in 30 s    1 PUT, 1 GET, later 1 DELETE
+//	the ledger, at most once in 30 s    1 PUT, 2 GET, later 1 DELETE
 //	8 MiB of the daily base             1 PUT
 //	a cache miss, or a drop of a zip    1 GET
 //	the scrub                           1 LIST per 1,000 objects, up to 1,000 GET of blobs,

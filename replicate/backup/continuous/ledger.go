@@ -167,12 +167,19 @@ func (u *ledgerUploader) round(ctx context.Context) (time.Duration, error) {
 
 	isFull := u.lastFull == 0 || u.next-u.lastFull > maxLedgerChanges || copies.HasExpired(u.sent)
 	if isFull || index != u.index || copies.HasChanged(u.sent) {
-		if err := u.upload(ctx, isFull, members); err != nil {
+		if err := u.upload(ctx, isFull || u.hasLostFull(ctx), members); err != nil {
 			return ledgerEvery, err
 		}
 		u.index = index
 	}
 	return ledgerEvery, u.deleteObsolete(ctx, members)
+}
+
+// hasLostFull reports whether the object with all rows is gone, which a lifecycle rule takes first.
+func (u *ledgerUploader) hasLostFull(ctx context.Context) bool {
+	full := ledgerObject{number: u.lastFull, cluster: u.w.config.Replica.Cluster(), isFull: true}
+	_, err := u.w.config.Bucket.Stat(ctx, full.name())
+	return needsRewrite(err)
 }
 
 // start finds the next number. It takes over the rows of other clusters, because this one may have
