@@ -217,7 +217,9 @@ func TestLedgerIsAdoptedByAFollowerIfTheLeaderHasNoCopy(t *testing.T) {
 		s.wantDownloads(leader, 0, "clients may be missing")
 
 		time.Sleep(3 * time.Minute)
-		s.wantDownloads(leader, 1, "")
+		if a := s.wantDownloads(leader, 1, ""); len(a.Notes) > 0 {
+			s.t.Errorf("the notes are %q, want none for a node that was removed at once", a.Notes)
+		}
 	})
 }
 
@@ -225,6 +227,8 @@ func TestLedgerCopiesObeyTheWANLimit(t *testing.T) {
 	withLedgerSite(t, 3, []string{"--wan-limit", "66KB"}, func(s ledgerSite) {
 		leader, busy, _ := s.roles()
 		s.download(busy, s.lib)
+		time.Sleep(time.Minute)
+
 		const rows = 100_000 // 7 MB, which take almost two minutes
 		for range rows {
 			client := rand.Text() + rand.Text() + rand.Text() + rand.Text()
@@ -367,6 +371,18 @@ func TestLedgerIsRestoredFromTheBucket(t *testing.T) {
 			s.download(s.nodes[0], s.lib)
 			time.Sleep(time.Minute)
 			s.wantDownloads(s.restoreBucket(), 2, "clients may be missing")
+		})
+	})
+
+	t.Run("a deleted history is written again", func(t *testing.T) {
+		withLedgerSite(t, 1, withSimBucket, func(s ledgerSite) {
+			prepare(s)
+			for _, name := range s.bucket.Names("ledger/") {
+				s.bucket.Set(name, nil)
+			}
+			s.download(s.nodes[0], s.site.newVersions()[1])
+			time.Sleep(time.Minute)
+			s.wantDownloads(s.restoreBucket(), 1, "")
 		})
 	})
 
