@@ -33,6 +33,7 @@ const (
 	generationsDir = "generations"
 	makingPrefix   = ".making-"
 	manifestName   = "manifest.json"
+	ledgerName     = "ledger.gz"
 	asidePrefix    = "replaced-"
 	workPrefix     = ".restore-"
 )
@@ -119,8 +120,10 @@ func TestBackupIsIncremental(t *testing.T) {
 	if again.NewBlobs != 0 || !again.Unchanged || again.Generation != first.Generation {
 		t.Errorf("the same again: %+v", again)
 	}
-	if now := harness.Tree(t, dest); fmt.Sprint(now) != fmt.Sprint(was) {
-		t.Errorf("the same again changes files:\n%v\nbefore\n%v", now, was)
+	same := harness.Tree(t, dest)
+	same[ledgerName] = was[ledgerName] // downloads are no commits, so each backup replaces this file
+	if fmt.Sprint(same) != fmt.Sprint(was) {
+		t.Errorf("the same again changes files:\n%v\nbefore\n%v", same, was)
 	}
 
 	p := s.Start()
