@@ -27,6 +27,8 @@ import (
 	"modmirror/mirror/auth"
 	"modmirror/mirror/guard/ledger"
 	"modmirror/replicate/backup"
+	"modmirror/replicate/cluster"
+	"modmirror/replicate/peer"
 )
 
 // ledgerSite is a simulated cluster with one public version.
@@ -253,6 +255,16 @@ func TestLedgerCopiesObeyTheWANLimit(t *testing.T) {
 		time.Sleep(4 * time.Minute)
 		if got := size(); got < rows*65 {
 			s.t.Errorf("the copy has only %d bytes after five minutes", got)
+		}
+
+		// Behind the large buffers of a real connection, a slow reader seems to pause for minutes.
+		from := peer.Member{ID: busy.id(), Address: busy.ip + ":3001"}
+		stream, err := cluster.Download(s.t.Context(), leader.serving().n.membership.Link, from, "/v1/ledger/changes")
+		s.site.must(err)
+		defer stream.Close()
+		time.Sleep(2 * time.Minute)
+		if _, err := ledger.CheckStream(s.t.Context(), stream); err != nil {
+			s.t.Errorf("after a pause: %v", err)
 		}
 	})
 }
