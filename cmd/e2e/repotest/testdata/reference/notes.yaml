@@ -74,7 +74,7 @@ settings:
   refusals-to: >-
     See [notifications](policy.md#send-refusals-elsewhere). `syslog://HOST` is UDP, which
     cannot show that an event was lost. `syslog+tls://` trusts the CAs of the system, and sends no client certificate.
-  ledger-size: 64 MB hold about a million rows. A node needs as much again for each former node whose rows it takes over, up to nine, and for each unreachable node once a query reads its copy. On disk, the copy of a full ledger takes 25 to 50 MB.
+  ledger-size: 64 MB hold about a million rows. A node needs as much again for each former node whose rows it takes over, up to nine, and for each unreachable node once a query reads its copy. On disk, the copy of a full ledger takes up to about 50 MB.
   no-malware-blocks: See [malware](policy.md#malware).
   drain-timeout: A supervisor should wait for `--drain-delay` plus this timeout plus 5 s before it kills the node.
   access-log: See [the access log](monitoring.md#access-log).
