@@ -75,6 +75,18 @@ func (f *failover) currentPool() *http.Transport {
 	return f.pool
 }
 
+// swap makes next the current pool, and reports whether old still was.
+func (f *failover) swap(old, next *http.Transport) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.pool != old {
+		return false
+	}
+
+	f.pool, f.isStale = next, false
+	return true
+}
+
 var errAvoided = errors.New("the server at this address was unavailable")
 
 // dial prefers the addresses of a name that are not avoided, because a resolver may always return

@@ -21,6 +21,11 @@ type Options struct {
 	TLS       *tls.Config // nil means the defaults, with the system's certificate authorities
 	DialCheck DialCheck   // may be nil
 	IdleConns int         // idle connections that are kept for each host; default 8, negative for none
+
+	// MaxAge, unless it is zero, is the age at which a connection gets no more requests. A busy client
+	// then follows a host's name to a new address. For ten minutes after a host's last response, a new
+	// connection replaces the old one in the background. MaxAge should not exceed the idle timeout.
+	MaxAge time.Duration
 }
 
 // Transport is an HTTP transport that follows the proxy rules, replaces dead connections, and leaves
@@ -29,6 +34,7 @@ type Options struct {
 type Transport struct {
 	*http.Transport
 	failover *failover
+	renewal  *renewal // nil without Options.MaxAge
 	isDirect bool
 }
 
@@ -56,11 +62,20 @@ func NewTransport(o Options) *Transport {
 	}
 
 	f.pool = t
-	return &Transport{Transport: t, failover: f, isDirect: o.Direct}
+	transport := &Transport{Transport: t, failover: f, isDirect: o.Direct}
+	if o.MaxAge > 0 {
+		transport.renewal = newRenewal(o.MaxAge, f)
+	}
+	return transport
 }
 
-// CloseIdleConnections closes the connections that carry no request.
-func (t *Transport) CloseIdleConnections() { t.failover.currentPool().CloseIdleConnections() }
+// CloseIdleConnections closes the connections that carry no request, and opens no others in their place.
+func (t *Transport) CloseIdleConnections() {
+	if t.renewal != nil {
+		t.renewal.forgetHosts()
+	}
+	t.failover.currentPool().CloseIdleConnections()
+}
 
 // shared serves the callers of [Checked] that need no pool of their own.
 var shared http.RoundTripper = NewTransport(Options{})
@@ -99,6 +114,10 @@ func (t *Transport) RoundTrip(req *http.Request) (*http.Response, error) {
 		return single.RoundTrip(req)
 	}
 
+	if t.renewal != nil {
+		t.renewal.start()
+	}
+
 	pool := t.failover.currentPool()
 	var conn atomic.Pointer[net.Conn]
 	var isPooledHTTP1 atomic.Bool
@@ -122,6 +141,9 @@ func (t *Transport) RoundTrip(req *http.Request) (*http.Response, error) {
 	}
 	if c := conn.Load(); c != nil && err == nil && !t.isDirect && asksForRetry(resp) {
 		t.failover.leave(pool, (*c).RemoteAddr().String())
+	}
+	if err == nil && t.renewal != nil {
+		t.renewal.observe(pool, req, resp)
 	}
 	return resp, err
 }
