@@ -30,13 +30,18 @@ type network struct {
 // newNetwork creates the transports for c. If control is not nil, it is called to check the address
 // before each connection that the standard transport opens.
 func newNetwork(c Config, control egress.DialCheck) *network {
+	return newNetworkWith(c, egress.Options{DialCheck: control})
+}
+
+// newNetworkWith is like newNetwork, but takes all options of the standard transport.
+func newNetworkWith(c Config, standard egress.Options) *network {
 	n := &network{slots: make(map[string]*slots)}
 	if c.Transport != nil {
 		n.standard, n.custom = c.Transport, true
 		return n
 	}
 
-	n.standard = newTransport(c, egress.Options{DialCheck: control})
+	n.standard = newTransport(c, standard)
 	for ceiling := publicAddr; ceiling < forbiddenAddr; ceiling++ {
 		n.restricted[ceiling] = newTransport(c, egress.Options{Direct: true, DialCheck: within(ceiling)})
 	}

@@ -61,6 +61,10 @@ func (r *remote) diagnoseHTTP(ctx context.Context, used credential.Login, unavai
 
 	// The host has responded, so all further errors are wrapped in answeredError.
 	status := retry.StatusOf(resp)
+	if isServerError(status) && gitFailed(unavailableErr) {
+		r.noteServerError()
+	}
+
 	switch {
 	case egress.IsRedirect(status):
 		location, err := resp.Location()

@@ -13,9 +13,11 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -44,7 +46,6 @@ type listingRig struct {
 	mu       sync.Mutex
 	front    http.HandlerFunc // takes the place of backend
 	requests []string         // "GET" or "POST" from the mirror, "git" from git
-	sent     int              // the bytes of all responses
 }
 
 func newListingRig(t *testing.T) *listingRig {
@@ -79,19 +80,12 @@ func (r *listingRig) serve(w http.ResponseWriter, q *http.Request) {
 	front := r.front
 	r.mu.Unlock()
 
-	front(countingResponse{w, r}, q)
+	front(flushingResponse{w}, q)
 }
 
-type countingResponse struct {
-	http.ResponseWriter
-	rig *listingRig
-}
+type flushingResponse struct{ http.ResponseWriter }
 
-func (w countingResponse) Write(p []byte) (int, error) {
-	w.rig.mu.Lock()
-	w.rig.sent += len(p)
-	w.rig.mu.Unlock()
-
+func (w flushingResponse) Write(p []byte) (int, error) {
 	defer w.ResponseWriter.(http.Flusher).Flush()
 	return w.ResponseWriter.Write(p)
 }
@@ -174,6 +168,27 @@ func (r *listingRig) convertToSHA256() {
 	r.git("tag", "--annotate", "-m", "a", "v1.5.0", "main")
 }
 
+// appendTo appends to a file of the repository, which it creates if needed.
+func (r *listingRig) appendTo(name, text string) {
+	f, err := os.OpenFile(filepath.Join(r.host.Dir, listedRepo, name), os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o600)
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	_, err = f.WriteString(text)
+	if err := errors.Join(err, f.Close()); err != nil {
+		r.t.Fatal(err)
+	}
+}
+
+func (r *listingRig) addPullRequests(n int) {
+	commit := r.git("rev-parse", "main")
+	var packed strings.Builder
+	for i := range n {
+		fmt.Fprintf(&packed, "%s refs/pull/%06d/head\n", commit, i)
+	}
+	r.appendTo("packed-refs", packed.String())
+}
+
 func (r *listingRig) withoutProtocol2(w http.ResponseWriter, q *http.Request) {
 	q.Header.Del("Git-Protocol")
 	r.backend.ServeHTTP(w, q)
@@ -204,20 +219,21 @@ func compress(h http.Header, body []byte) []byte {
 
 func TestKeptConnectionListsTheSameRefsAsGit(t *testing.T) {
 	t.Parallel()
-	protocol0 := func(r *listingRig) { r.respondWith(r.withoutProtocol2) }
+	manyRefs := func(r *listingRig) { r.addPullRequests(3000) }
 
 	for name, c := range map[string]struct {
 		prepare      func(*listingRig)
 		first, later string
 	}{
-		"protocol 2": {func(*listingRig) {}, "GET POST", "POST"},
-		"protocol 0": {protocol0, "GET", "GET"},
-		"gzip":       {func(r *listingRig) { r.respondWith(r.rewriting(compress)) }, "GET POST", "POST"},
+		"few refs": {func(*listingRig) {}, "GET", "GET"},
+		"gzip":     {func(r *listingRig) { r.respondWith(r.rewriting(compress)) }, "GET", "GET"},
+		"SHA-256":  {(*listingRig).convertToSHA256, "GET", "GET"},
+		"empty":    {func(r *listingRig) { r.recreate("sha1") }, "GET", "GET"},
+		"shallow":  {func(r *listingRig) { r.appendTo("shallow", r.git("rev-parse", "main~1")+"\n") }, "GET", "GET"},
 
-		"SHA-256":             {(*listingRig).convertToSHA256, "GET POST", "POST"},
-		"SHA-256, protocol 0": {func(r *listingRig) { r.convertToSHA256(); protocol0(r) }, "GET", "GET"},
-		"empty":               {func(r *listingRig) { r.recreate("sha1") }, "GET POST", "POST"},
-		"empty, protocol 0":   {func(r *listingRig) { r.recreate("sha1"); protocol0(r) }, "GET", "GET"},
+		"many refs":                {manyRefs, "GET GET POST", "GET POST"},
+		"many refs, SHA-256":       {func(r *listingRig) { r.convertToSHA256(); manyRefs(r) }, "GET GET POST", "GET POST"},
+		"many refs, no protocol 2": {func(r *listingRig) { manyRefs(r); r.respondWith(r.withoutProtocol2) }, "GET GET", "GET"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -229,9 +245,10 @@ func TestKeptConnectionListsTheSameRefsAsGit(t *testing.T) {
 
 			remote := r.remote(listedRepo)
 			first := r.wantListing(remote, c.first)
+			r.host.Connections.Store(0)
 			later := r.wantListing(remote, c.later)
-			if got := r.host.Connections.Load(); got != 1 {
-				t.Errorf("%d connections, want 1", got)
+			if got := r.host.Connections.Load(); got != 0 {
+				t.Errorf("%d new connections, want none", got)
 			}
 			r.wantRefsOfGit(first)
 			r.wantRefsOfGit(later)
@@ -239,29 +256,24 @@ func TestKeptConnectionListsTheSameRefsAsGit(t *testing.T) {
 	}
 }
 
-func TestRefsOfPullRequestsAreNotDownloaded(t *testing.T) {
+func TestManyRefsOfPullRequestsAreNotDownloadedAgain(t *testing.T) {
 	t.Parallel()
 	r := newListingRig(t)
-	commit := r.git("rev-parse", "main")
-	var packed bytes.Buffer
-	packed.WriteString("# pack-refs with: peeled fully-peeled sorted \n")
-	for i := range 100_000 {
-		fmt.Fprintf(&packed, "%s refs/pull/%06d/head\n", commit, i)
-	}
-	fmt.Fprintf(&packed, "%s refs/tags/v1.0.0\n", commit)
-	if err := os.WriteFile(filepath.Join(r.host.Dir, listedRepo, "packed-refs"), packed.Bytes(), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	r.addPullRequests(10_000)
+	remote := r.remote(listedRepo)
+	r.wantListing(remote, "GET GET POST")
 
-	out := r.wantListing(r.remote(listedRepo), "GET POST")
-	if len(out.commits) != 3 || r.sent > 1000 {
-		t.Errorf("got %d refs in %d bytes, want 3 in at most 1000", len(out.commits), r.sent)
+	var sent atomic.Int64 // the abandoned response may still be on its way
+	r.respondWith(r.rewriting(func(_ http.Header, b []byte) []byte { sent.Add(int64(len(b))); return b }))
+	out := r.wantListing(remote, "GET POST")
+	if len(out.commits) != 4 || sent.Load() > 1000 {
+		t.Errorf("got %d refs in %d bytes, want 4 in at most 1000", len(out.commits), sent.Load())
 	}
 
 	// A host without protocol 2 sends them all. They do not count towards the limit.
 	r.respondWith(r.withoutProtocol2)
 	r.clones.inputs.refs.maxSize = 1000
-	if got := r.wantListing(r.remote(listedRepo), "GET"); !maps.Equal(got.commits, out.commits) {
+	if got := r.wantListing(remote, "GET"); !maps.Equal(got.commits, out.commits) {
 		t.Errorf("with protocol 0, got %v, want %v", got.commits, out.commits)
 	}
 
@@ -324,6 +336,36 @@ func TestFailingHostGetsNoMoreRequestsThanFromGit(t *testing.T) {
 	}
 }
 
+func TestRetryInAnOutageSendsOneRequest(t *testing.T) {
+	t.Parallel()
+	r := newListingRig(t)
+	remote := r.remote(listedRepo)
+	r.wantListing(remote, "GET")
+	wantFailure := func(requests string) {
+		t.Helper()
+		err := remote.tryListing(t.Context())
+		got := strings.Join(r.takeRequests(), " ")
+		if got != requests || retry.Of(err) == nil || !strings.Contains(err.Error(), "503") {
+			t.Errorf("got %v after the requests %q, want a transient 503 after %q", err, got, requests)
+		}
+		remote.spareGitUntil = remote.spareGitUntil.Add(time.Hour) // the machine may be slow
+	}
+
+	r.respondWith(respond503)
+	wantFailure("GET git")
+	wantFailure("GET")
+	wantFailure("GET")
+
+	// The host may have begun to refuse only the mirror, so git gets another attempt.
+	remote.spareGitUntil = time.Now()
+	wantFailure("git GET")
+	wantFailure("GET")
+
+	r.respondWith(r.backend.ServeHTTP)
+	r.wantListing(remote, "GET")
+	r.wantListing(remote, "GET")
+}
+
 func TestDeletedRepositoryIsMissing(t *testing.T) {
 	t.Parallel()
 	r := newListingRig(t)
@@ -362,36 +404,30 @@ func TestGitListsAfterAnUnusualResponse(t *testing.T) {
 	}
 
 	for name, front := range map[string]func(*listingRig) http.HandlerFunc{
-		"no last packet":          cut(len("0000")),
-		"half a ref":              cut(20),
-		"no body":                 cut(1000),
-		"an error packet":         replace("HEAD\n", "HEAD\n000bERR no\n"),
-		"an early flush":          replace("HEAD\n", "HEAD\n0000"),
-		"an empty line":           replace("HEAD\n", "HEAD\n0005\n"),
-		"a line without a hash":   replace("HEAD\n", "HEAD\n000cabc def\n"),
-		"a firewall for bots":     onlyForGit(respondStatus(http.StatusForbidden)),
-		"a web page":              onlyForGit(maintenancePage),
-		"404 for ls-refs":         onlyForGit(http.NotFound),
-		"a downgrade of the host": func(r *listingRig) http.HandlerFunc { return r.withoutProtocol2 },
-		"a conversion to SHA-256": func(r *listingRig) http.HandlerFunc { r.convertToSHA256(); return r.backend.ServeHTTP },
+		"no last packet":        cut(len("0000")),
+		"half a ref":            cut(20),
+		"no body":               cut(1000),
+		"an error packet":       replace("main\n", "main\n000bERR no\n"),
+		"an early flush":        replace("main\n", "main\n0000"),
+		"an empty line":         replace("main\n", "main\n0005\n"),
+		"a line without a hash": replace("main\n", "main\n000cabc def\n"),
+		"a firewall for bots":   onlyForGit(respondStatus(http.StatusForbidden)),
+		"a web page":            onlyForGit(maintenancePage),
+		"only protocol 2":       onlyForGit(respondStatus(http.StatusBadRequest)),
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			r := newListingRig(t)
 			remote := r.remote(listedRepo)
-			r.wantListing(remote, "GET POST")
+			r.wantListing(remote, "GET")
 
 			r.respondWith(front(r))
-			gitAlone := "git git"
-			if name == "a downgrade of the host" {
-				gitAlone = "git"
-			}
-			r.wantRefsOfGit(r.wantListing(remote, "POST "+gitAlone))
-			r.wantListing(remote, gitAlone)
+			r.wantRefsOfGit(r.wantListing(remote, "GET git git"))
+			r.wantListing(remote, "git git")
 
 			r.respondWith(r.backend.ServeHTTP)
 			remote.useGitUntil = remote.useGitUntil.Add(-leaveRepositoryFor)
-			r.wantListing(remote, "GET POST")
+			r.wantListing(remote, "GET")
 		})
 	}
 }
@@ -432,12 +468,13 @@ func TestOneUnusualRepositoryLeavesOthersOnTheKeptConnection(t *testing.T) {
 	t.Parallel()
 	r := newListingRig(t)
 	remote := r.remote(listedRepo)
-	r.wantListing(remote, "GET POST")
-	r.convertToSHA256()
-	r.wantListing(remote, "POST git git")
+	r.wantListing(remote, "GET")
+	r.respondWith(r.rewriting(func(http.Header, []byte) []byte { return nil }))
+	r.wantListing(remote, "GET git git")
 
+	r.respondWith(r.backend.ServeHTTP)
 	r.host.Create("team/other", releases(1)...)
-	r.wantListing(r.remote("team/other"), "GET POST")
+	r.wantListing(r.remote("team/other"), "GET")
 }
 
 // move copies the repository to movedRepo, and redirects the requests whose path begins with prefix.
@@ -477,7 +514,7 @@ func TestMovedRepositoryIsFollowed(t *testing.T) {
 
 			remote := r.only().remote
 			remote.useGitUntil = remote.useGitUntil.Add(-leaveRepositoryFor)
-			r.wantListing(remote, "GET POST")
+			r.wantListing(remote, "GET")
 		})
 	}
 }
@@ -491,7 +528,6 @@ func TestFetchOfAHistoryFollowsAMovedRepository(t *testing.T) {
 	}
 
 	r.move("info/refs")
-	r.Pushed(listedModule)
 	b, err := r.Query(t.Context(), listedModule, r.git("rev-parse", "main~1"))
 	if !strings.Contains(string(b), movedRepo) {
 		t.Errorf("got %s, %v, want the repository's new name", b, err)
@@ -508,31 +544,52 @@ func TestListingAloneFindsAMovedRepository(t *testing.T) {
 
 	r.move("info/refs")
 	r.host.Git(movedRepo, nil, "tag", "v1.2.0", "main")
-	remote := r.only().remote
-	remote.restartAt = remote.restartAt.Add(-restartEvery)
 	if got, err := r.list(listedModule); got != "v1.0.0 v1.1.0 v1.2.0" {
 		t.Errorf("got %q, %v, want the versions up to v1.2.0", got, err)
 	}
 }
 
-// The host answers ls-refs under the old name too, so the new tag alone does not show the move.
-func TestNewRefsAreCheckedForAMove(t *testing.T) {
+// A pull-through cache updates its copy only at git's first request.
+func TestGitCacheHidesNoNewTag(t *testing.T) {
+	t.Parallel()
+	for name, pullRequests := range map[string]int{"few refs": 0, "many refs": 3000} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			r := newListingRig(t)
+			r.addPullRequests(pullRequests)
+			if _, err := r.list(listedModule); err != nil {
+				t.Fatal(err)
+			}
+
+			update := sync.OnceFunc(func() { r.git("tag", "v1.2.0", "main") })
+			r.respondWith(func(w http.ResponseWriter, q *http.Request) {
+				if q.Method == http.MethodGet {
+					update()
+				}
+				r.backend.ServeHTTP(w, q)
+			})
+			if got, err := r.list(listedModule); got != "v1.0.0 v1.1.0 v1.2.0" {
+				t.Errorf("got %q, %v, want the versions up to v1.2.0", got, err)
+			}
+		})
+	}
+}
+
+func TestUserAgentHasTheVersionOfGit(t *testing.T) {
 	t.Parallel()
 	r := newListingRig(t)
-	if _, err := r.list(listedModule); err != nil {
-		t.Fatal(err)
-	}
+	version := regexp.MustCompile(`\d+\.\d+\.\d+`).FindString(r.git("version"))
+	r.respondWith(func(w http.ResponseWriter, q *http.Request) {
+		if !strings.HasPrefix(q.UserAgent(), "git/"+version) {
+			t.Errorf("the user agent is %q, want git/%s", q.UserAgent(), version)
+		}
+		http.NotFound(w, q)
+	})
 
-	r.move("info/refs")
-	for _, repo := range []string{listedRepo, movedRepo} {
-		r.host.Git(repo, nil, "tag", "v1.2.0", "main")
-	}
-	r.takeRequests()
-	if got, err := r.list(listedModule); got != "v1.0.0 v1.1.0 v1.2.0" {
-		t.Errorf("got %q, %v, want the versions up to v1.2.0", got, err)
-	}
-	if got := r.takeRequests(); len(got) < 3 || got[0] != "POST" || got[1] != "GET" {
-		t.Errorf("got the requests %q, want ls-refs, the redirected one, and those for the new name", got)
+	for range 2 { // the second listing has a diagnosis
+		if _, err := r.list(listedModule); !artifact.IsAbsent(err) {
+			t.Errorf("got %v, want not found", err)
+		}
 	}
 }
 
@@ -556,7 +613,8 @@ func TestHangingHostIsWaitedForOnce(t *testing.T) {
 	stream := func(interval time.Duration) http.HandlerFunc {
 		return func(w http.ResponseWriter, q *http.Request) {
 			_, _ = io.Copy(io.Discard, q.Body)
-			w.Header().Set("Content-Type", "application/x-git-upload-pack-result")
+			w.Header().Set("Content-Type", "application/x-git-upload-pack-advertisement")
+			fmt.Fprint(w, "001e# service=git-upload-pack\n0000")
 			for tick := time.Tick(interval); ; {
 				fmt.Fprintf(w, "0032%040d HEAD\n", 1)
 				select {
@@ -580,7 +638,7 @@ func TestHangingHostIsWaitedForOnce(t *testing.T) {
 			t.Parallel()
 			r := newListingRig(t)
 			remote := r.remote(listedRepo)
-			r.wantListing(remote, "GET POST")
+			r.wantListing(remote, "GET")
 
 			r.respondWith(c.fault)
 			r.service(serviceOrigin).maxSilence = 3 * time.Second
@@ -643,16 +701,19 @@ func TestKeptConnectionSeesEachPush(t *testing.T) {
 	}
 }
 
-func TestBusyNodeFollowsAHostToItsNewAddress(t *testing.T) {
+func TestPageSharesTheKeptConnection(t *testing.T) {
 	t.Parallel()
 	r := newListingRig(t)
-	remote := r.remote(listedRepo)
-	r.wantListing(remote, "GET POST")
+	rule, err := ParseRule("git.example.test", "")
+	if err != nil {
+		t.Fatal(err)
+	}
+	s := r.clones.Source("pages", rule, r.login.read, SSH{}).via(r.transport)
+	t.Cleanup(s.Close)
 
-	r.service(serviceOrigin).reconnects.Interval = time.Nanosecond
-	r.wantListing(remote, "POST")
-	if got := r.host.Connections.Load(); got != 2 {
-		t.Errorf("%d connections, want a second one, which resolves the name again", got)
+	_, err = s.Info(t.Context(), module.Version{Path: listedModule, Version: "v1.0.0"})
+	if got := r.host.Connections.Load(); err != nil || got != 1 {
+		t.Errorf("got %v and %d connections, want one for the page, the refs and the commit", err, got)
 	}
 }
 

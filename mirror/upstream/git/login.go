@@ -21,7 +21,8 @@ type Login func(ctx context.Context) (credential.Login, error)
 // a token only as a basic-auth password, but Bitbucket Data Center accepts some only as bearer
 // tokens.
 type auth struct {
-	read Login
+	read      Login
+	userAgent string // see [gitVersion.userAgent]
 	// swapped is true if the host accepted the token only after a switch between basic and bearer
 	// authentication. The choice is kept when the token is renewed.
 	swapped  atomic.Bool
@@ -148,7 +149,7 @@ func (a *auth) probe(ctx context.Context, via http.RoundTripper, url string,
 	if err != nil {
 		return nil, login, err
 	}
-	req.Header.Set("User-Agent", gitUserAgent)
+	req.Header.Set("User-Agent", a.userAgent)
 	req.Header.Set("Git-Protocol", "version=2") // saves the server from listing all refs
 
 	client := &http.Client{Transport: egress.Checked(via), Timeout: 30 * time.Second, CheckRedirect: noRedirects}

@@ -184,6 +184,25 @@ func (p *pages) isParentOfRepos(modulePath string, status int, login credential.
 // parent path.
 var errBadPath = notFound("the host returns 400 Bad Request for its page")
 
+// keptClient returns the client for pages. A private page shares the kept connection with its
+// repository, which is on the same host.
+func (p *pages) keptClient() *http.Client {
+	if p.source.Transport == nil {
+		return p.client
+	}
+
+	client := *p.client
+	client.Transport = egress.Checked(keptTransport{p.source})
+	return &client
+}
+
+// keptTransport sends each request on the kept connection to its host.
+type keptTransport struct{ source *Source }
+
+func (t keptTransport) RoundTrip(req *http.Request) (*http.Response, error) {
+	return t.source.Transport(req.Context(), req.URL).RoundTrip(req)
+}
+
 // fetch downloads the go-import page for a module path and returns the repository location in it.
 func (p *pages) fetch(ctx context.Context, modulePath string, a *auth, login credential.Login) (Place, error) {
 	elems := strings.Split(modulePath, "/")
@@ -201,7 +220,8 @@ func (p *pages) fetch(ctx context.Context, modulePath string, a *auth, login cre
 		return Place{}, notFound("%s leads to no repository", modulePath)
 	}
 	const anonymousOK = true
-	resp, login, err := a.send(p.client, req, login, anonymousOK)
+	client := p.keptClient()
+	resp, login, err := a.send(client, req, login, anonymousOK)
 	if err != nil {
 		if e, ok := errors.AsType[*url.Error](err); ok {
 			err = e.Err // drop the URL from the message
@@ -240,7 +260,7 @@ func (p *pages) fetch(ctx context.Context, modulePath string, a *auth, login cre
 		err := fmt.Errorf("the page of %s: %w: %w", modulePath, body.err, artifact.ErrUnavailable)
 		return Place{}, retry.MarkTransport(err)
 	case status == http.StatusNotFound:
-		if err := a.checkAfterNotFound(ctx, p.client.Transport, modulePath, login); err != nil {
+		if err := a.checkAfterNotFound(ctx, client.Transport, modulePath, login); err != nil {
 			return Place{}, err
 		}
 	}

@@ -3,6 +3,7 @@
 package git
 
 import (
+	"errors"
 	"os"
 	"os/exec"
 	"syscall"
@@ -30,4 +31,27 @@ func reapOrphans(group int) {
 			return
 		}
 	}
+}
+
+// canRelay reports whether socketPair works on this platform.
+const canRelay = true
+
+// socketPair returns a connection to a child process. Unlike two pipes, it shows the end of the child's
+// output while this process still has the child's end open.
+func socketPair() (ours, childs *os.File, err error) {
+	// macOS has no SOCK_CLOEXEC, so the lock keeps other children from inheriting the sockets.
+	syscall.ForkLock.RLock()
+	defer syscall.ForkLock.RUnlock()
+	pair, err := syscall.Socketpair(syscall.AF_UNIX, syscall.SOCK_STREAM, 0)
+	if err != nil {
+		return nil, nil, os.NewSyscallError("socketpair", err)
+	}
+	syscall.CloseOnExec(pair[0])
+	syscall.CloseOnExec(pair[1])
+
+	// Close interrupts only a socket that does not block.
+	if err := syscall.SetNonblock(pair[0], true); err != nil {
+		return nil, nil, errors.Join(err, syscall.Close(pair[0]), syscall.Close(pair[1]))
+	}
+	return os.NewFile(uintptr(pair[0]), "relay"), os.NewFile(uintptr(pair[1]), "child"), nil
 }

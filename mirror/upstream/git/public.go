@@ -25,11 +25,11 @@ type Network interface {
 // Public returns the Source of all public modules. It has no credential and uses https only. It
 // does not report moved tags, so the caller must verify its artifacts with a checksum database.
 func (s *Clones) Public(n Network) (*Source, error) {
-	if err := checkGitVersion(s.program, 37); err != nil { // an older git ignores http.curloptResolve
+	if err := s.version.require(s.program, 37); err != nil { // an older git ignores http.curloptResolve
 		return nil, err
 	}
 
-	source := &Source{clones: s, public: n}
+	source := &Source{clones: s, public: n, login: auth{userAgent: s.version.userAgent()}}
 	source.pages = source.newPages(n)
 	return source, nil
 }

@@ -42,9 +42,10 @@ type Host struct {
 
 	Connections atomic.Int32 // counts the connections that the TLS and ssh servers have accepted
 
-	t     testing.TB
-	roots *x509.CertPool
-	stops []func()
+	t      testing.TB
+	roots  *x509.CertPool
+	server *httptest.Server
+	stops  []func()
 }
 
 // Password is the password for paths below /team/, with any user name. Other paths are public.
@@ -82,7 +83,7 @@ func New(t testing.TB) *Host {
 		}
 	}
 	server.StartTLS()
-	h.Addr = server.Listener.Addr().String()
+	h.server, h.Addr = server, server.Listener.Addr().String()
 
 	proxy := httptest.NewServer(http.HandlerFunc(h.tunnel))
 	h.Proxy = proxy.URL
@@ -91,6 +92,9 @@ func New(t testing.TB) *Host {
 	t.Cleanup(h.Stop)
 	return h
 }
+
+// CloseConnections closes the open HTTPS connections.
+func (h *Host) CloseConnections() { h.server.CloseClientConnections() }
 
 // Stop shuts down all of the host's servers.
 func (h *Host) Stop() {
