@@ -180,11 +180,13 @@ func (r *listingRig) appendTo(name, text string) {
 	}
 }
 
-func (r *listingRig) addPullRequests(n int) {
+func (r *listingRig) addPullRequests(n int) { r.addRefs("refs/pull/%06d/head", n) }
+
+func (r *listingRig) addRefs(format string, n int) {
 	commit := r.git("rev-parse", "main")
 	var packed strings.Builder
 	for i := range n {
-		fmt.Fprintf(&packed, "%s refs/pull/%06d/head\n", commit, i)
+		fmt.Fprintf(&packed, "%s %s\n", commit, fmt.Sprintf(format, i))
 	}
 	r.appendTo("packed-refs", packed.String())
 }
@@ -219,21 +221,22 @@ func compress(h http.Header, body []byte) []byte {
 
 func TestKeptConnectionListsTheSameRefsAsGit(t *testing.T) {
 	t.Parallel()
-	manyRefs := func(r *listingRig) { r.addPullRequests(3000) }
+	manyPulls := func(r *listingRig) { r.addPullRequests(3000) }
 
 	for name, c := range map[string]struct {
 		prepare      func(*listingRig)
 		first, later string
 	}{
-		"few refs": {func(*listingRig) {}, "GET", "GET"},
-		"gzip":     {func(r *listingRig) { r.respondWith(r.rewriting(compress)) }, "GET", "GET"},
-		"SHA-256":  {(*listingRig).convertToSHA256, "GET", "GET"},
-		"empty":    {func(r *listingRig) { r.recreate("sha1") }, "GET", "GET"},
-		"shallow":  {func(r *listingRig) { r.appendTo("shallow", r.git("rev-parse", "main~1")+"\n") }, "GET", "GET"},
+		"few refs":  {func(*listingRig) {}, "GET", "GET"},
+		"many tags": {func(r *listingRig) { r.addRefs("refs/tags/v0.0.%d", 3000) }, "GET", "GET"},
+		"gzip":      {func(r *listingRig) { r.respondWith(r.rewriting(compress)) }, "GET", "GET"},
+		"SHA-256":   {(*listingRig).convertToSHA256, "GET", "GET"},
+		"empty":     {func(r *listingRig) { r.recreate("sha1") }, "GET", "GET"},
+		"shallow":   {func(r *listingRig) { r.appendTo("shallow", r.git("rev-parse", "main~1")+"\n") }, "GET", "GET"},
 
-		"many refs":                {manyRefs, "GET GET POST", "GET POST"},
-		"many refs, SHA-256":       {func(r *listingRig) { r.convertToSHA256(); manyRefs(r) }, "GET GET POST", "GET POST"},
-		"many refs, no protocol 2": {func(r *listingRig) { manyRefs(r); r.respondWith(r.withoutProtocol2) }, "GET GET", "GET"},
+		"many pull requests":                {manyPulls, "GET GET POST", "GET POST"},
+		"many pull requests, SHA-256":       {func(r *listingRig) { r.convertToSHA256(); manyPulls(r) }, "GET GET POST", "GET POST"},
+		"many pull requests, no protocol 2": {func(r *listingRig) { manyPulls(r); r.respondWith(r.withoutProtocol2) }, "GET GET", "GET"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -552,7 +555,7 @@ func TestListingAloneFindsAMovedRepository(t *testing.T) {
 // A pull-through cache updates its copy only at git's first request.
 func TestGitCacheHidesNoNewTag(t *testing.T) {
 	t.Parallel()
-	for name, pullRequests := range map[string]int{"few refs": 0, "many refs": 3000} {
+	for name, pullRequests := range map[string]int{"few refs": 0, "many pull requests": 3000} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			r := newListingRig(t)

@@ -57,7 +57,7 @@ func (w *refsWriter) addRef(line string) {
 	}
 
 	name, peeled := strings.CutSuffix(f[1], "^{}")
-	if name != "HEAD" && !strings.HasPrefix(name, "refs/heads/") && !strings.HasPrefix(name, "refs/tags/") {
+	if name != "HEAD" && !isBranchOrTag(name) {
 		return
 	}
 	// Skip names that contain ":", "*" or "^". These characters are invalid in a ref, and would
@@ -74,6 +74,10 @@ func (w *refsWriter) addRef(line string) {
 	if object == "" || peeled {
 		w.commits[name] = f[0]
 	}
+}
+
+func isBranchOrTag(ref string) bool {
+	return strings.HasPrefix(ref, "refs/heads/") || strings.HasPrefix(ref, "refs/tags/")
 }
 
 // refsWriter parses ls-remote output as it arrives. Only branches and tags count towards the size
