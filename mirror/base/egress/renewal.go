@@ -15,7 +15,7 @@ const (
 	// keepOpenFor is how long after its last response a host gets a new connection at each renewal.
 	keepOpenFor = 10 * time.Minute
 	// largeResponse is the size from which a response gets its HTTP/2 connection to itself.
-	largeResponse = 1 << 20
+	largeResponse = 128 << 10
 )
 
 // renewal implements [Options.MaxAge]. Like [failover], it replaces the whole pool, and running
@@ -120,7 +120,7 @@ func beginConnecting(pool *http.Transport, origin string) {
 type largeResponseKey struct{}
 
 // WithLargeResponse returns a context for requests whose response may be large. On a slow link, such
-// a response delays all others on its HTTP/2 connection. So after 1 MiB, a [Transport] with
+// a response delays all others on its HTTP/2 connection. So after 128 KiB, a [Transport] with
 // [Options.MaxAge] sends new requests through another connection.
 func WithLargeResponse(ctx context.Context) context.Context {
 	return context.WithValue(ctx, largeResponseKey{}, true)
