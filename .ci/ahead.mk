@@ -13,7 +13,7 @@ ahead/clouds:
 ahead/chart:
 	cd cmd/e2e/chart && $(QUICK_BUILD) $(COMPILE) -test .
 
-ahead/slow: ahead/last-release ;
+ahead/slow ahead/incidents: ahead/last-release ;
 
 ahead/race-cluster:
 	CGO_ENABLED=1 $(COMPILE) -race -test $(CLUSTER_PACKAGES)

@@ -9,6 +9,7 @@
 // The others have further requirements, and are run by the make target of the same name:
 //
 //	week      an ordinary week of a team, with its results in a table; it needs promtool
+//	incidents whether revocations, denials and new keys survive later events, in a table
 //	faults    kills, stops and cuts off processes that are built with failpoints
 //	wan       nine nodes in three zones, in network namespaces
 //	failover  builds in three zones and at an edge, during one short failure after the other
