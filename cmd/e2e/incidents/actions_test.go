@@ -235,6 +235,9 @@ func (w *world) download(module string) {
 	w.lastDownload = time.Now()
 }
 
+// missingRows matches the warnings and notes that say that a list of clients is incomplete.
+var missingRows = regexp.MustCompile(`.*(may be missing|rows are missing|download history of .* ends at).*`)
+
 // listsClient returns a check that the mirror knows the one download of a module, and counts it once.
 func listsClient(module string) func(*world, *harness.Node) finding {
 	return func(w *world, n *harness.Node) finding {
@@ -251,7 +254,7 @@ func listsClient(module string) func(*world, *harness.Node) finding {
 		}
 		rows := slices.DeleteFunc(answer.Rows, func(r ledger.Row) bool { return r.Client == ledger.UnknownClient })
 		if len(rows) == 0 {
-			f.warning = strings.Join(append(answer.Warnings, answer.Notes...), "; ")
+			f.warning = missingRows.FindString(strings.Join(append(answer.Warnings, answer.Notes...), "\n"))
 		}
 		f.isInForce = len(rows) == 1 && rows[0].Count == 1
 		return f
