@@ -66,8 +66,9 @@ const (
 	neverReceived  = `lost +committed changes that this node never received`
 	unknownChanges = `Some later changes are unknown(.|\n {4})*`
 
-	policyLoss = neverReceived + `|policy \d+ of the replaced mirror is no longer in force|` + unknownChanges + `policy changes`
-	tokenLoss  = neverReceived + `|` + unknownChanges + `revocations`
+	policyLoss = neverReceived + `|policy \d+ of the replaced mirror is no longer in force|` +
+		unknownChanges + `policy changes`
+	tokenLoss = neverReceived + `|` + unknownChanges + `revocations`
 )
 
 const deny = "deny"
@@ -118,7 +119,7 @@ var actions = []action{
 			w.restrict("blocks", "--recheck", blocked+"@v1.0.0")
 		},
 		check:   refuses(blocked, admin),
-		namedBy: neverReceived + `|run modmirror blocks --recheck ` + blocked + `|` + unknownChanges + `blocks --recheck`,
+		namedBy: neverReceived + `|blocks --recheck ` + blocked + `|` + unknownChanges + `blocks --recheck`,
 	},
 	{
 		name: "revoke", about: "modmirror token revoke",
@@ -222,7 +223,8 @@ func refuses(module, token string) func(*world, *harness.Node) finding {
 		// A client that repeats an invalid token gets 429.
 		refusals := []int{http.StatusUnauthorized, http.StatusForbidden, http.StatusTooManyRequests}
 		isRefused := slices.Contains(refusals, status)
-		return finding{isInForce: isRefused, isUnclear: !isRefused, evidence: fmt.Sprintf("%s gets %d %q", module, status, body)}
+		evidence := fmt.Sprintf("%s gets %d %q", module, status, body)
+		return finding{isInForce: isRefused, isUnclear: !isRefused, evidence: evidence}
 	}
 }
 
@@ -276,7 +278,8 @@ func (w *world) editPolicy(edit func(string) string) {
 }
 
 func (w *world) approveWaiver() {
-	request := w.operate(append([]string{"waiver", "request", approved + "@v1.0.0", "--reason", "urgent"}, w.remote(admin)...)...)
+	args := []string{"waiver", "request", approved + "@v1.0.0", "--reason", "urgent"}
+	request := w.operate(append(args, w.remote(admin)...)...)
 	w.operate("waiver", "approve", strings.Fields(request)[1], "--until", "14d")
 }
 
@@ -335,7 +338,8 @@ func (w *world) checkSigningKey(n *harness.Node) finding {
 	if err := json.Unmarshal([]byte(body), &signing); err != nil {
 		w.T.Fatal(err)
 	}
-	return finding{isInForce: signing.Key != w.stolenKey, evidence: "the key is " + signing.Key + ", and the stolen one " + w.stolenKey}
+	evidence := "the key is " + signing.Key + ", and the stolen one " + w.stolenKey
+	return finding{isInForce: signing.Key != w.stolenKey, evidence: evidence}
 }
 
 // The files of the setup directory.

@@ -60,13 +60,15 @@ var events = []event{
 	{name: "cluster: a zone is dark", play: darkZone, isCluster: true},
 	{name: "cluster: a zone returns", play: zoneReturns, isCluster: true, learnsFromOthers: true},
 	{name: "cluster: an upgrade", play: upgrade, isCluster: true, beginsWithLastRelease: true},
-	{name: "cluster: a rollback", play: rollback, isCluster: true, beginsWithLastRelease: true, endsWithLastRelease: true},
+	{name: "cluster: a rollback",
+		play: rollback, isCluster: true, beginsWithLastRelease: true, endsWithLastRelease: true},
 
 	{name: "snapshot, no bucket", play: snapshot, cannotKnow: true},
 	{name: "snapshot, with a bucket", play: snapshot, hasBucket: true, learnsFromOthers: true},
 	{name: "snapshot, and bucket take-over", play: snapshotTakesOver, hasBucket: true, learnsFromOthers: true},
 	{name: "cluster: snapshot of one node", play: snapshotOfMember, isCluster: true, learnsFromOthers: true},
-	{name: "cluster: snapshots of all, with a bucket", play: snapshot, isCluster: true, hasBucket: true, learnsFromOthers: true},
+	{name: "cluster: snapshots of all, with a bucket",
+		play: snapshot, isCluster: true, hasBucket: true, learnsFromOthers: true},
 
 	{name: "old disk: restore a directory", play: restore{}.play},
 	{name: "old disk: restore --generation", play: restore{goesBack: true}.play},
@@ -77,20 +79,25 @@ var events = []event{
 
 	{name: "new disk: restore a directory", play: restore{losesDisks: true}.play},
 	{name: "new disk: restore --generation", play: restore{losesDisks: true, goesBack: true}.play},
-	{name: "new disk: restore --generation, encrypted", play: restore{losesDisks: true, goesBack: true, isEncrypted: true}.play},
+	{name: "new disk: restore --generation, encrypted",
+		play: restore{losesDisks: true, goesBack: true, isEncrypted: true}.play},
 	{name: "new disk: restore a tar from a pipe", play: restore{losesDisks: true, from: tarFile, isPiped: true}.play},
 	{name: "new disk: restore a backup in a bucket", play: restore{losesDisks: true, from: backupBucket}.play},
-	{name: "new disk: restore a directory, not the bucket", play: restore{losesDisks: true}.play, hasBucket: true, learnsFromOthers: true},
+	{name: "new disk: restore a directory, not the bucket",
+		play: restore{losesDisks: true}.play, hasBucket: true, learnsFromOthers: true},
 	{name: "new disk: restore the bucket", play: restore{losesDisks: true, from: liveBucket}.play, hasBucket: true},
-	{name: "new disk: restore --at", play: restore{losesDisks: true, from: liveBucket, goesBack: true}.play, hasBucket: true},
+	{name: "new disk: restore --at",
+		play: restore{losesDisks: true, from: liveBucket, goesBack: true}.play, hasBucket: true},
 
 	{name: "cluster, old disks: restore a directory", play: restore{}.play, isCluster: true},
 	{name: "cluster, new disks: restore a directory", play: restore{losesDisks: true}.play, isCluster: true},
-	{name: "cluster, new disks: restore the bucket", play: restore{losesDisks: true, from: liveBucket}.play, isCluster: true, hasBucket: true},
+	{name: "cluster, new disks: restore the bucket",
+		play: restore{losesDisks: true, from: liveBucket}.play, isCluster: true, hasBucket: true},
 
 	{name: "recover from a current survivor", play: recoverCurrent, isCluster: true},
 	{name: "recover from a stale survivor", play: recoverStale, isCluster: true},
-	{name: "recover from a stale survivor, with a bucket", play: recoverStale, isCluster: true, hasBucket: true, learnsFromOthers: true},
+	{name: "recover from a stale survivor, with a bucket",
+		play: recoverStale, isCluster: true, hasBucket: true, learnsFromOthers: true},
 }
 
 // Routine work.

@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"modmirror/cmd/e2e/harness"
+	"modmirror/mirror/mirrortest/poll"
 	"modmirror/mirror/upstream/git/gittest"
 )
 
@@ -54,12 +55,14 @@ func (h *host) file(name string) string { return filepath.Join(h.root, etcDir, n
 
 // Command returns a command that runs on the machine.
 func (h *host) Command(ctx context.Context, name string, args ...string) *exec.Cmd {
-	const script = `for dir in /var/lib /run /etc; do mount -n --bind "$0$dir" $dir || exit; done; PATH=/run/bin:$PATH exec "$@"`
+	const script = `for dir in /var/lib /run /etc; do mount -n --bind "$0$dir" $dir || exit; done
+		PATH=/run/bin:$PATH exec "$@"`
 	flags := []string{"--mount"}
 	if os.Geteuid() != 0 {
 		flags = append(flags, "--map-root-user")
 	}
-	return exec.CommandContext(ctx, "unshare", slices.Concat(flags, []string{"sh", "-c", script, h.root, name}, args)...)
+	shell := []string{"sh", "-c", script, h.root, name}
+	return exec.CommandContext(ctx, "unshare", slices.Concat(flags, shell, args)...)
 }
 
 // Client returns the default client, because the machine has the network of the test.
@@ -84,7 +87,8 @@ func (w *world) installedSettings() []string {
 	n.Env = slices.Concat(n.Env, git.Env())
 	w.Write(setupDir+"/git-token", leakedGitToken+"\n")
 	return []string{
-		fmt.Sprintf("  - {match: %s/*/*, git: 'https://%[1]s/{path}.git', token-file: %s/git-token}", harness.GitHost, etcDir),
+		fmt.Sprintf("  - {match: %s/*/*, git: 'https://%[1]s/{path}.git', token-file: %s/git-token}",
+			harness.GitHost, etcDir),
 		fmt.Sprintf("listen: %q", n.Listen),
 		fmt.Sprintf("peer-listen: %q", n.Peer),
 		fmt.Sprintf("join: [%q]", n.Peer),
@@ -109,7 +113,7 @@ func (w *world) installFirst() {
 		_, err := os.Stat(w.host.root + "/run/enabled")
 		return err == nil
 	}
-	w.WaitWithin(stepTimeout, "systemctl enable", func() bool { return isEnabled() || len(exited) > 0 }, func() string { return "" })
+	poll.WaitWithin(w.T, stepTimeout, "systemctl enable", func() bool { return isEnabled() || len(exited) > 0 })
 	if isEnabled() {
 		w.start(n)
 		w.Write("host/run/status", "serving")

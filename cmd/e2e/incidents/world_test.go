@@ -72,7 +72,8 @@ func newWorld(t *testing.T, e event, bins binaries, busy turns) *world {
 	if e.isCluster {
 		size = 3
 	}
-	w := &world{PolicySite: harness.PolicySite{Cluster: harness.NewCluster(t, size)}, event: e, binaries: bins, turns: busy}
+	site := harness.PolicySite{Cluster: harness.NewCluster(t, size)}
+	w := &world{PolicySite: site, event: e, binaries: bins, turns: busy}
 	w.Bin = bins.current
 	w.Source = nil          // the settings name the sources
 	w.TempDir = t.TempDir() // a node registers there, for commands that look for it
@@ -148,7 +149,8 @@ func (w *world) writeSettings() {
 		fmt.Sprintf("sumdb: [%q]", w.DB.Key()),
 		fmt.Sprintf("listen-cert: %q", files+"/tls.pem"),
 		fmt.Sprintf("listen-key: %q", files+"/tls.key"),
-		fmt.Sprintf("oidc: [{issuer: %q, client-id: %s, own: true, rules: [{read: %s}]}]", w.issuer, oidctest.ClientID, secret),
+		fmt.Sprintf("oidc: [{issuer: %q, client-id: %s, own: true, rules: [{read: %s}]}]",
+			w.issuer, oidctest.ClientID, secret),
 		"low-disk: 0",
 		"drain-delay: 0s",
 		"malware-recheck: 0s", // a later recheck would hide a lost block
