@@ -145,11 +145,13 @@ type ledgerUploader struct {
 
 func (u *ledgerUploader) round(ctx context.Context) (time.Duration, error) {
 	c := u.w.config
-	if !u.isStarted {
+	if !u.isStarted || u.w.hasRivalLedger.Load() {
+		*u = ledgerUploader{w: u.w}
 		if err := u.start(ctx); err != nil {
 			return ledgerEvery, err
 		}
 		u.isStarted = true
+		u.w.hasRivalLedger.Store(false)
 	}
 	copies := c.Ledger.Copies
 	if copies == nil {
@@ -182,8 +184,8 @@ func (u *ledgerUploader) hasLostFull(ctx context.Context) bool {
 	return needsRewrite(err)
 }
 
-// start finds the next number. It takes over the rows of other clusters, because this one may have
-// been restored from an older backup, and is going to delete their objects.
+// start finds the next number. It takes over the rows of other histories, because this one may come
+// from an older backup or a disk snapshot, and is going to delete their objects.
 func (u *ledgerUploader) start(ctx context.Context) error {
 	c := u.w.config
 	all, err := listLedger(ctx, c.Bucket)
@@ -200,7 +202,8 @@ func (u *ledgerUploader) start(ctx context.Context) error {
 	}
 	last := all[len(all)-1]
 	u.first, u.next = last.number+1, last.number+1
-	if last.cluster == c.Replica.Cluster() {
+	hasOurID := last.cluster == c.Replica.Cluster()
+	if hasOurID && !u.w.hasRivalLedger.Load() {
 		return nil
 	}
 
@@ -211,6 +214,9 @@ func (u *ledgerUploader) start(ctx context.Context) error {
 	}
 	if damage != nil {
 		c.Log.Warn("some download history in the bucket cannot be read", "err", damage)
+	}
+	if hasOurID {
+		return own.Cover(ctx) // the rows are those of today's members, and not of former ones
 	}
 	coverage.ReopenCluster(last.cluster)
 	return own.CoverAll(ctx, coverage)

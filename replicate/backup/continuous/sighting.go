@@ -41,6 +41,7 @@ func (w *Writer) updateSighting(err error) {
 	switch c, isConflict := errors.AsType[conflict](err); {
 	case c.read != nil:
 		histories.Observe(*c.read)
+		w.hasRivalLedger.Store(true)
 	case isConflict:
 		histories.Observe(history.PrefixListed{Address: c.address, IsEmpty: c.isEmpty})
 	case err == nil || errors.Is(err, errClaimPending):

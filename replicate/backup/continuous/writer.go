@@ -51,6 +51,8 @@ type Writer struct {
 	presumedOwner atomic.Bool
 	needsNewBase  atomic.Bool // requests a new catalog snapshot, for example after an object was lost
 	needsTileList atomic.Bool // requests a new listing of the bucket's tiles, which may have been lost
+	// hasRivalLedger is true from the sighting of another history until its download history is read.
+	hasRivalLedger atomic.Bool
 
 	stopOnce sync.Once
 	stop     chan struct{} // closed by Flush
