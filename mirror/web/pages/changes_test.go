@@ -71,6 +71,17 @@ func TestLatestIsTheVersionThatTheHeaderNames(t *testing.T) {
 	ask("", "/diff/a.org/m?from=v1.0.0&format=json", 200, `"to": "v1.1.0"`)
 }
 
+func TestComparisonWithLatestClaimsNoFalseOffer(t *testing.T) {
+	t.Parallel()
+	f := storedtest.New()
+	f.Add("a.org/m@v1.0.0", nil).Refusal = &artifact.PolicyError{Rule: "deny"}
+	f.Add("a.org/r@v1.0.0", texts{"go.mod": "module a.org/r\nretract v1.0.0\n"})
+	ask := asker(t, f)
+
+	ask("", "/diff/a.org/m?from=v1.0.0&to=latest", 403, "deny", "!knows and offers")
+	ask("", "/diff/a.org/r?from=v1.0.0&to=latest", 404, "offers none of the versions", "!o changes found")
+}
+
 func TestUnparsedFileGivesNoAllClear(t *testing.T) {
 	t.Parallel()
 	const newer = "package m\nenum E { A }\n"
