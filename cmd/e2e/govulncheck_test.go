@@ -14,7 +14,7 @@ import (
 	"modmirror/cmd/e2e/harness"
 )
 
-// Both recipes of docs/developers.md work with the real program.
+// Both recipes of docs/scanners-and-bots.md work with the real program.
 func TestGovulncheck(t *testing.T) {
 	s := harness.NewCompany(t, 0)
 	lib, shop := s.AddPublic("lib"), s.AddPrivate("shop")

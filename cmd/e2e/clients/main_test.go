@@ -1,7 +1,8 @@
 //go:build clients && linux
 
-// Package clients runs the recipes of docs/developers.md with the real Renovate, mise, Bazel, Hugo
-// and gopls, and those of docs/private-modules.md with the real Gitea. make clients installs them.
+// Package clients runs the recipes of docs/developers.md and docs/scanners-and-bots.md with the
+// real Renovate, mise, Bazel, Hugo and gopls, and those of docs/private-modules.md with the real
+// Gitea. make clients installs them.
 //
 // Each test has a network namespace without a way out, and a mirror with TLS, a required login,
 // private modules and a cooldown. It fails if a private name reaches the mirror's upstream, or the

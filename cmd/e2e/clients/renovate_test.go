@@ -97,7 +97,7 @@ func (c *company) renovateJob(f *forge) *exec.Cmd {
 	m.write("config.js", fmt.Sprintf(`module.exports = {platform: "gitea", endpoint: %q, token: "forge-token",
 		repositories: ["team/app"], onboarding: false, requireConfig: "optional", prHourlyLimit: 0};`, f.url))
 
-	return m.shell(recipe(c.T, "module.exports"))
+	return m.shell(recipeIn(c.T, "scanners-and-bots.md", "module.exports"))
 }
 
 // wantProposals runs the manual's job on a new runner, and returns its log. Afterwards, exactly the
@@ -127,7 +127,7 @@ func TestRenovateFixesTwoVulnerableModules(t *testing.T) {
 			wantPulls, wantFixed int
 		}{
 			{"separate", "{}", 2, 0},
-			{"grouped", recipe(t, "groupName"), 1, 1},
+			{"grouped", recipeIn(t, "scanners-and-bots.md", "groupName"), 1, 1},
 		} {
 			c.Subtest(tt.name, func(t *testing.T) {
 				repo := "team/" + tt.name + ".git"

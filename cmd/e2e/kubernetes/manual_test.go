@@ -14,25 +14,23 @@ import (
 // usedBlocks has the text of each code block that a test has taken from the manual.
 var usedBlocks sync.Map
 
-// pages are the pages of the manual that have commands for Kubernetes.
-var pages = []string{"kubernetes.md", "backup-and-recovery.md"}
+// page is the page of the manual that has the commands for Kubernetes.
+const page = "kubernetes.md"
 
-// block returns the first code block below a heading of [pages] that contains text. The
+// block returns the first code block below a heading of [page] that contains text. The
 // replacements are pairs of an example and the test's own value.
 func (s *site) block(heading, text string, replacements ...string) string {
 	s.t.Helper()
-	for _, page := range pages {
-		_, section, _ := strings.Cut(harness.ReadDoc(s.t, page), "# "+heading+"\n")
-		section, _, _ = strings.Cut(section, "\n##")
+	_, section, _ := strings.Cut(harness.ReadDoc(s.t, page), "# "+heading+"\n")
+	section, _, _ = strings.Cut(section, "\n##")
 
-		for _, match := range harness.CodeFence.FindAllStringSubmatch(section, -1) {
-			if strings.Contains(match[1], text) {
-				usedBlocks.Store(match[1], true)
-				return strings.NewReplacer(replacements...).Replace(match[1])
-			}
+	for _, match := range harness.CodeFence.FindAllStringSubmatch(section, -1) {
+		if strings.Contains(match[1], text) {
+			usedBlocks.Store(match[1], true)
+			return strings.NewReplacer(replacements...).Replace(match[1])
 		}
 	}
-	s.t.Fatalf("%v have no block with %q below %q", pages, text, heading)
+	s.t.Fatalf("%s has no block with %q below %q", page, text, heading)
 	return ""
 }
 
@@ -48,17 +46,15 @@ func confirming(answer, commands string) string {
 }
 
 func checkAllBlocksRan() error {
-	for _, page := range pages {
-		text, err := os.ReadFile(harness.Path("docs", page))
-		if err != nil {
-			return err
-		}
+	text, err := os.ReadFile(harness.Path("docs", page))
+	if err != nil {
+		return err
+	}
 
-		for _, match := range harness.CodeFence.FindAllStringSubmatch(string(text), -1) {
-			hasCommands := strings.Contains(match[1], "kubectl ") || strings.Contains(match[1], "helm ")
-			if _, ok := usedBlocks.Load(match[1]); hasCommands && !ok {
-				return fmt.Errorf("no test runs this block of %s:\n%s", page, match[1])
-			}
+	for _, match := range harness.CodeFence.FindAllStringSubmatch(string(text), -1) {
+		hasCommands := strings.Contains(match[1], "kubectl ") || strings.Contains(match[1], "helm ")
+		if _, ok := usedBlocks.Load(match[1]); hasCommands && !ok {
+			return fmt.Errorf("no test runs this block of %s:\n%s", page, match[1])
 		}
 	}
 	return nil

@@ -94,6 +94,6 @@ modmirror/former-backups: {{ compact $former | uniq | join " " | quote }}
 {{- $restore := include "modmirror.restores" .root -}}
 {{- range $pod.initContainers }}{{ if eq .name "restore" }}{{ $restore = "" }}{{ end }}{{ end -}}
 {{- if and $restore (lookup "v1" "PersistentVolumeClaim" .root.Release.Namespace (printf "data-%s-0" .installed.metadata.name)) -}}
-  {{- include "modmirror.refuse" (printf "%s needs an empty volume, so the pod could not start. Set it to false, or follow docs/backup-and-recovery.md#restore-over-existing-volumes" $restore) -}}
+  {{- include "modmirror.refuse" (printf "%s needs an empty volume, so the pod could not start. Set it to false, or follow docs/kubernetes.md#restore-over-existing-volumes" $restore) -}}
 {{- end -}}
 {{- end }}

@@ -11,11 +11,11 @@ defaults:
 settings:
   data-dir: Only one process at a time can use it.
   upstream: >-
-    `file:///dir` and `off` work, and `direct` [fetches from git](private-modules.md#public-modules-from-git). A URL may have a password.
+    `file:///dir` and `off` work, and `direct` [fetches from git](clients-and-balancers.md#public-modules-from-git). A URL may have a password.
     The node does not merge version lists: the first entry that has a module supplies its list.
   upstream-login-host: A URL of `--follow` or `--sumdb` with the same host and port gets the credential too, unless it has a password.
   sumdb: The node reaches them through the upstream if the upstream proxies them, and otherwise directly. There is no `off`.
-  private: See [private modules](private-modules.md).
+  private: See [the keys of an entry](reference-private.md#keys-of-an-entry).
   listen-cert: It also turns on HTTP/2.
   path-prefix: Its first element must have no dot, which would look like a module path, and must not be one of the mirror's own [routes](#routes).
   program-dir: See [the CLI for developers](install.md#distribute-the-cli-to-developers).
@@ -115,7 +115,7 @@ metrics:
     and `damaged` (the cached copy was corrupt).
   modmirror_mirror_ingest_seconds: >-
     An ingest is the download, verification and commit of a new file, on the node that fetches it.
-    The stages add up [the steps](troubleshooting.md#a-build-is-slow-or-fails): `record` has `sumdb`, `download` has `upstream`, `git` and an edge's `pull`,
+    The stages add up [the steps](#steps-of-a-request): `record` has `sumdb`, `download` has `upstream`, `git` and an edge's `pull`,
     `check` has `verify`, `store` has `store`, and `publish` has `copy` and `commit`.
   modmirror_upstream_seconds: It also counts git hosts and checksum databases.
   modmirror_mirror_look_ahead_total: >-
@@ -123,7 +123,7 @@ metrics:
     `fetched`, `failed`, `held` (already stored) and `dropped` (discarded without a fetch).
   modmirror_replicate_conflicts: See [conflicts](troubleshooting.md#a-conflict).
   modmirror_replicate_frozen_databases: See [forks](troubleshooting.md#a-checksum-database-has-forked).
-  modmirror_own_sumdb_state: "`inherited` means that signing is paused [after a restore](backup-and-recovery.md#resume-the-private-checksum-database)."
+  modmirror_own_sumdb_state: "`inherited` means that signing is paused [after a restore](checksum-database.md#resume-after-a-restore)."
   modmirror_blobs_held_leaves: If it equals `modmirror_replicate_leaves`, the node has caught up.
   modmirror_cluster_under_replicated_blobs: >-
     `bound` is `least` or `most`, and `missing_in` is `member` or `zone`.
