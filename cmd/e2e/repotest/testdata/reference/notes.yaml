@@ -59,8 +59,8 @@ settings:
     See [buckets](storage.md#add-a-bucket). Commands that take a bucket's address also have `--bucket-endpoint` and the flags below it.
   own-sumdb-bucket: >-
     See [restores](checksum-database.md#survive-a-restore). The objects below `own/` name private
-    modules. If you turn it on later, lookups of new versions wait until all existing records are in the bucket. After that, clients keep
-    their GOSUMDB even if you restore an older backup. To turn it off, remove it from all nodes and restart them. Keep `--bucket` set, so
+    modules. If you turn it on later, lookups of new versions wait until all existing records are in the bucket.
+    To turn it off, remove it from all nodes and restart them. Keep `--bucket` set, so
     that they can record the change in the bucket.
   bucket-read-only: Signing refers to the private checksum database. See [which cluster writes to a bucket](backup-and-recovery.md#who-writes-to-a-prefix).
   bucket-endpoint: Without it, the node reads `AWS_ENDPOINT_URL_S3`, `AWS_ENDPOINT_URL`, or `endpoint_url` of the AWS profile; `STORAGE_EMULATOR_HOST` for Google; the connection string or `AZURE_STORAGE_SERVICE_ENDPOINT` for Azure.
