@@ -108,11 +108,11 @@ func TestPrivateCheckNamesKeyGitIfHostHasNoPage(t *testing.T) {
 		return new(net.Dialer).DialContext(ctx, network, host.Listener.Addr().String())
 	}
 
-	clones, err := git.Open(git.Config{Dir: t.TempDir(), Transport: transport})
+	clones, err := git.Open(git.Config{Dir: t.TempDir()})
 	if err != nil {
 		t.Fatal(err)
 	}
-	source, err := upstream.OpenGit(upstream.Repositories{Match: "example.com"}, clones, upstream.Config{})
+	source, err := upstream.OpenGit(upstream.Repositories{Match: "example.com"}, clones, upstream.Config{Transport: transport})
 	if err != nil {
 		t.Fatal(err)
 	}
