@@ -142,7 +142,10 @@ func TestPipelineOfTheManualKeepsWaivers(t *testing.T) {
 
 	s.Subtest("a denial by hand stays until the file has it and drops it", func(t *testing.T) {
 		evil := s.AddPublic("evil")
-		s.Write("night.yaml", "rules:\n"+rules+"- deny: "+evil.Path+"\n  reason: steals credentials\n")
+		reason := "steals credentials, see https://wiki.example.com/12"
+		versions := strings.Repeat("v9.9.9 || ", 40) + evil.Version // the error is then too long for the go command
+		denial := fmt.Sprintf("- {deny: %s, versions: %q, reason: %q}\n", evil.Path, versions, reason)
+		s.Write("night.yaml", "rules:\n"+rules+denial)
 		operator("policy", "apply", filepath.Join(s.Dir, "night.yaml"), "--keep-waivers")
 
 		out := pipeline(rules)
@@ -154,7 +157,7 @@ func TestPipelineOfTheManualKeepsWaivers(t *testing.T) {
 			t.Fatalf("got no line to add in:\n%s", out)
 		}
 		s.WantContains(pipeline(rules+advice[1]), "exit code 0")
-		s.WantResponse(p, zipAt(evil), http.StatusForbidden, "steals credentials")
+		s.WantResponse(p, zipAt(evil), http.StatusForbidden, reason)
 
 		s.WantContains(pipeline(rules), "exit code 0")
 		s.WantStatus(p, zipAt(evil), http.StatusOK)

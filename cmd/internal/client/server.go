@@ -214,7 +214,8 @@ func (s *Server) stream(ctx context.Context, method, path string, header http.He
 
 const (
 	maxResponseBytes = 64 << 20
-	maxReasonBytes   = 600 // how much of a response body is quoted in an error
+	maxReasonBytes   = 600     // how much of a response body is quoted in an error
+	maxMessageBytes  = 4 << 10 // the same, if the body is a node's own message
 )
 
 // Send is like Do, but returns the response body, and treats any status but 200 as an error.
@@ -241,7 +242,7 @@ func (s *Server) Send(ctx context.Context, method, path string, requestBody []by
 	// A node's own message reads as on the internal port. After an internal error, the operator
 	// needs the request id, and a load balancer's page says little without its status.
 	err = fmt.Errorf("%s returns %s: %s", s.URL, resp.Status, reason)
-	message, fromNode := artifact.CutRequestID(string(reason))
+	message, fromNode := artifact.CutRequestID(string(body[:min(len(body), maxMessageBytes)]))
 	if fromNode && resp.StatusCode != http.StatusInternalServerError {
 		err = errors.New(message)
 	}

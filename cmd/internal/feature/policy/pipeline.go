@@ -43,10 +43,26 @@ func (s *Policies) checkRestrictionsStay(ctx context.Context, caller string, cur
 		return nil
 	}
 
-	return artifact.Rejected("nothing has changed, because this file would lift restrictions that were made outside it "+
-		"(see modmirror policy history); to lift them, add --replaces %d; to keep them, edit the file:%s",
-		current.Version, listEdits(edits))
+	return &liftError{inForce: current.Version, edits: edits}
 }
+
+// liftError refuses a file that would lift restrictions.
+type liftError struct {
+	inForce int64 // the version of the policy
+	edits   []policy.Edit
+}
+
+func (e *liftError) Error() string {
+	return fmt.Sprintf("nothing has changed, because this file would lift restrictions that were made outside it "+
+		"(see modmirror policy history); to lift them, add --replaces %d; to keep them, edit the file:%s",
+		e.inForce, listEdits(e.edits))
+}
+
+func (*liftError) Unwrap() error { return artifact.ErrPolicy }
+
+// Verbatim returns the message for the client port, which would otherwise join its lines, shorten it,
+// and redact its URLs. Only an admin gets it, and must be able to copy the lines.
+func (e *liftError) Verbatim() string { return e.Error() }
 
 // editsSince returns the edits that file needs to keep the restrictions that were made after the
 // version since. If the catalog lacks that version, all restrictions count.
