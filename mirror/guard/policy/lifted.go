@@ -27,7 +27,9 @@ func (e Edit) String() string {
 	if e.Add != "" {
 		return "add: " + e.Add
 	}
-	return fmt.Sprintf("delete %s from the entry in line %d", e.Delete, e.Line)
+	// An admin may only have narrowed the entry, as with an exception or an earlier end.
+	return fmt.Sprintf("delete %s from the entry in line %d, or copy its entry from modmirror policy show",
+		e.Delete, e.Line)
 }
 
 // LostRules returns the edits that next needs to keep the refusing rules that p has gained since
