@@ -19,24 +19,41 @@ func (s *Tokens) RevokePerson(ctx context.Context, person, by string) ([]catalog
 	ctx, cancel := context.WithTimeout(ctx, commitTimeout)
 	defer cancel()
 
-	// Another node may just have made the person's first session.
-	if err := s.config.Sync(ctx); err != nil {
-		return nil, explain(err, notRevoked)
-	}
 	owner := catalog.OwnerOf(person)
-	all, err := s.config.Catalog.OwnedTokens(ctx, owner)
+	all, err := s.revokeIfAny(ctx, owner, by)
 	if err != nil {
 		return nil, err
 	}
 	if len(all) > 0 {
-		return all, s.revoke(ctx, owner, everyToken, by)
+		return all, nil
 	}
 
 	if !catalog.IsHolder(owner) {
 		return nil, artifact.Rejected("%.100q cannot be the name of a person", person)
 	}
 	entry := catalog.Audit{Actor: by, Action: catalog.ActionSignInCancel, Reason: cancellationOf(owner)}
-	return nil, explain(s.config.Audit(ctx, entry), notRevoked)
+	if err := s.config.Audit(ctx, entry); err != nil {
+		return nil, explain(err, notRevoked)
+	}
+
+	// A sign-in that was committed just before the cancellation may not have seen it.
+	return s.revokeIfAny(ctx, owner, by)
+}
+
+// revokeIfAny revokes and returns the tokens of owner. It commits nothing if there are none.
+func (s *Tokens) revokeIfAny(ctx context.Context, owner, by string) ([]catalog.Token, error) {
+	// Another node may just have made the person's first session.
+	if err := s.config.Sync(ctx); err != nil {
+		return nil, explain(err, notRevoked)
+	}
+	all, err := s.config.Catalog.OwnedTokens(ctx, owner)
+	if err != nil {
+		return nil, err
+	}
+	if len(all) == 0 {
+		return nil, nil
+	}
+	return all, s.revoke(ctx, owner, everyToken, by)
 }
 
 // cancellationOf returns the reason in the audit entry that cancels the sign-ins of owner.
