@@ -11,7 +11,7 @@ import (
 //
 // It stays if it was issued later and no installation put it there, as after a renewal by certbot.
 // The end of a certificate does not decide: a wrong one, or one whose key has leaked, may last longer
-// than its replacement. But an expired certificate never replaces one that lasts longer.
+// than its replacement. But if one of the two has expired, the one that lasts longer wins.
 func (m *Machine) keepsCertificate(d *directory, past record) bool {
 	name, ok := strings.CutPrefix(d.config.ListenCert, etcDir)
 	if !ok {
@@ -24,8 +24,12 @@ func (m *Machine) keepsCertificate(d *directory, past record) bool {
 		return false
 	}
 
-	if time.Now().After(want.NotAfter) && have.NotAfter.After(want.NotAfter) {
+	now := time.Now()
+	switch {
+	case now.After(want.NotAfter) && have.NotAfter.After(want.NotAfter):
 		return true
+	case now.After(have.NotAfter) && want.NotAfter.After(have.NotAfter):
+		return false
 	}
 	return have.NotBefore.After(want.NotBefore) && !past.isLast(name, text)
 }

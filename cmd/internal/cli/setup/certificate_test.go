@@ -37,6 +37,7 @@ func TestWhichCertificateAMachineGets(t *testing.T) {
 		"a leaked key that lasts longer":   {machine: validity{-10, 355}, directory: validity{0, 90}},
 		"a wrong certificate is withdrawn": {machine: validity{0, 90}, directory: validity{-30, 60}},
 		"a leaked key of certbot":          {machine: validity{-10, 355}, directory: validity{0, 90}, byCertbot: true},
+		"that of certbot has expired":      {machine: validity{-95, -5}, directory: validity{-100, 265}, byCertbot: true},
 
 		"certbot has renewed": {machine: validity{0, 90}, directory: validity{-60, 30}, byCertbot: true, wantKept: true},
 		"certbot follows a long-lived certificate": {
