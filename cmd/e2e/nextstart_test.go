@@ -3,11 +3,15 @@
 package e2e
 
 import (
+	"fmt"
 	"net"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -77,6 +81,7 @@ func TestReloadTriesANewAddress(t *testing.T) {
 	defer other.Close()
 
 	s.reload("listen: "+strings.Replace(own, "127.0.0.1", "localhost", 1), 0, "restart the node to apply: listen")
+	s.reload("listen: "+strings.Replace(own, ":", ":0", 1), 0, "restart the node to apply: listen")
 	s.reload("listen: "+other.Addr().String(), 2, "another process uses this address")
 	s.reload("{listen: "+own+", peer-listen: "+own+"}", 2, "the internal port")
 	s.reload("{listen: "+own+", peer-listen: "+other.Addr().String()+"}", 2, "--peer-listen", "another process")
@@ -103,4 +108,45 @@ func TestNodeOfASetupDirectoryWarnsOfItsUnappliedPolicy(t *testing.T) {
 
 	m.wantSuccess("", "policy", "test", file, "--keep-waivers")
 	m.wantSuccess("", "policy", "apply", file, "--keep-waivers")
+}
+
+func TestReloadProbesOnlyAChangedBucket(t *testing.T) {
+	t.Parallel()
+
+	// Once the node runs, the server ignores conditional writes, so that any further probe fails.
+	var hasStarted atomic.Bool
+	bucket := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if !hasStarted.Load() || !strings.HasSuffix(r.URL.Path, "/conditional-write-probe") {
+			w.WriteHeader(http.StatusForbidden)
+		}
+	}))
+	t.Cleanup(bucket.Close)
+
+	s := &reloading{Company: harness.NewCompany(t, 0)}
+	key := filepath.Join(s.Dir, "own.key")
+	if out, code := s.Site.RunWithExitCode("sumdb", "key", "sum.example.com", key); code != 0 {
+		t.Fatalf("sumdb key exits with %d:\n%s", code, out)
+	}
+	settings := fmt.Sprintf("own-sumdb-key-file: %s\nown-sumdb-bucket: true\nbucket-endpoint: %s\n"+
+		"bucket-access-key-file: %s\nbucket-secret-key-file: %[3]s\n", key, bucket.URL, s.Write("secret", "secret\n"))
+	s.Start("--config", s.Write("modmirror.yaml", settings+"bucket: s3://acme\n"))
+	hasStarted.Store(true)
+
+	s.reload(settings+"bucket: s3://acme\nbucket-keep: 100h", 0, "restart the node to apply: bucket-keep")
+	s.reload(settings+"bucket: s3://other", 2, "the next start would fail", "conditional")
+}
+
+func TestSecretFromAPipeIsNotReadAgain(t *testing.T) {
+	t.Parallel()
+	s := startReloading(t)
+	pipe := filepath.Join(s.Dir, "pipe")
+	if out, err := exec.Command("mkfifo", pipe).CombinedOutput(); err != nil {
+		t.Fatalf("mkfifo: %v: %s", err, out)
+	}
+
+	const want = "can be read only once"
+	s.reload("webhook-secret-file: "+pipe, 0, want)
+	if out, code := s.Site.RunWithExitCode("config", "check", "--data-dir", s.Data); code != 0 || !strings.Contains(out, want) {
+		t.Errorf("config check exits with %d, want 0 and %q:\n%s", code, want, out)
+	}
 }

@@ -92,6 +92,10 @@ func (s *nextStart) checkTestable(c config.Node) error {
 		return errors.New("run this command as root, or as the node's user")
 	}
 
+	if err := c.CheckRereadable(); err != nil {
+		return err
+	}
+
 	files := c.Files()
 	if !s.isUnit { // the unit's token has a known original
 		files = append(files, c.Cluster.TokenFile)

@@ -3,6 +3,8 @@ package config
 import (
 	"context"
 	"fmt"
+	"io/fs"
+	"os"
 	"os/exec"
 	"os/user"
 	"path/filepath"
@@ -178,4 +180,18 @@ func (c *Node) Files() []string {
 
 	slices.Sort(files)
 	return slices.DeleteFunc(slices.Compact(files), func(name string) bool { return name == "" })
+}
+
+// CheckRereadable returns an error if one of the node's files is a pipe, as from a secret manager or
+// from <(command). The node has consumed its contents, and opening it again could block.
+func (c *Node) CheckRereadable() error {
+	for _, file := range append(c.Files(), c.Cluster.TokenFile) {
+		info, err := os.Stat(file) // a test start reports a missing file
+		isPipe := err == nil && info.Mode()&fs.ModeNamedPipe != 0
+		isInherited := file == "/dev/stdin" || strings.HasPrefix(file, "/dev/fd/")
+		if isPipe || isInherited {
+			return fmt.Errorf("%s can be read only once", file)
+		}
+	}
+	return nil
 }

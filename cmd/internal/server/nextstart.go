@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"reflect"
 	"slices"
 	"time"
 
@@ -41,6 +42,10 @@ func (n *Node) checkNextStart(loaded *config.ReloadResult) (warnings []string, _
 }
 
 func (n *Node) testNextStart(next config.Node) error {
+	if err := next.CheckRereadable(); err != nil {
+		return fmt.Errorf("%w: %v", ErrUntested, err)
+	}
+
 	ctx, cancel := context.WithTimeout(context.Background(), nextStartTimeout)
 	defer cancel()
 
@@ -61,7 +66,12 @@ func (n *Node) testNextStart(next config.Node) error {
 		return err
 	}
 
-	// A test start contacts no bucket, but this check of a real start does.
+	// A real start also writes a probe to the bucket. This node's own start has done that for its bucket.
+	old := n.config.Bucket
+	old.Keep, old.CacheSize = next.Bucket.Keep, next.Bucket.CacheSize // these do not affect the probe
+	if reflect.DeepEqual(next.Bucket, old) {
+		return nil
+	}
 	stores, err := openStores(newNode(next, n.log))
 	if err != nil {
 		return err

@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"syscall"
 
 	"modmirror/cmd/internal/config"
@@ -150,7 +151,7 @@ func TestPorts(ctx context.Context, c config.Node, held ...string) error {
 	isHeld := func(port string) bool {
 		return slices.ContainsFunc(held, func(address string) bool {
 			_, other, err := net.SplitHostPort(address)
-			return err == nil && other == port
+			return err == nil && portNumber(ctx, other) == portNumber(ctx, port)
 		})
 	}
 	if err := testListen(ctx, "--listen", c.Listen, isHeld); err != nil {
@@ -161,6 +162,15 @@ func TestPorts(ctx context.Context, c config.Node, held ...string) error {
 		return nil
 	}
 	return testListen(ctx, "--peer-listen", c.PeerAddress(), isHeld)
+}
+
+// portNumber returns the number of a port, which may have a name, as in ":https".
+func portNumber(ctx context.Context, port string) string {
+	number, err := net.DefaultResolver.LookupPort(ctx, "tcp", port)
+	if err != nil {
+		return port // testListen reports it
+	}
+	return strconv.Itoa(number)
 }
 
 func testListen(ctx context.Context, flag, address string, isHeld func(port string) bool) error {
