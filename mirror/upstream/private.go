@@ -90,30 +90,9 @@ func OpenPrivate(match, rawURL string, login credential.Files, c Config) (*Priva
 	c.Brake = nil // private modules are never prefetched
 	p := &Private{match: match, file: login.Name(), spec: fmt.Sprintf("%q", []any{match, rawURL, login})}
 
-	u, err := url.Parse(withScheme(rawURL))
+	src, n, err := newPrivateSource(rawURL, p.file != "", c)
 	if err != nil {
-		return nil, errors.New("the upstream is not a URL")
-	}
-
-	var control egress.DialCheck
-	switch {
-	case u.User != nil:
-		return nil, errors.New("the upstream has a user or password in its URL: write them as user and password-file")
-	case p.file != "" && u.Scheme == "file":
-		return nil, errors.New("the upstream is a directory, which takes no credential: leave that out")
-	case p.file != "" && u.Scheme == "http" && !isLoopbackHost(u.Hostname()):
-		return nil, fmt.Errorf("the credential would go to http://%s unencrypted: use https", u.Host)
-	case u.Scheme == "http":
-		if err := refusePublicHost(u.Hostname()); err != nil {
-			return nil, err
-		}
-		control = refusePublic
-	}
-
-	n := newNetwork(c, control)
-	src, err := newSource(u.String(), c, n)
-	if err != nil {
-		return nil, fmt.Errorf("the upstream %w", err)
+		return nil, err
 	}
 	switch s := src.(type) {
 	case *httpSource:
@@ -123,7 +102,7 @@ func OpenPrivate(match, rawURL string, login credential.Files, c Config) (*Priva
 	}
 
 	if p.file != "" {
-		file, err := credential.Open(login, u.String(), c.Log)
+		file, err := credential.Open(login, withScheme(rawURL), c.Log)
 		if err != nil {
 			return nil, err
 		}
@@ -132,6 +111,41 @@ func OpenPrivate(match, rawURL string, login credential.Files, c Config) (*Priva
 
 	p.open(src, c, n)
 	return p, nil
+}
+
+// CheckPrivate returns an error if [OpenPrivate] would refuse rawURL. It reads no file.
+func CheckPrivate(rawURL string, login credential.Files) error {
+	_, _, err := newPrivateSource(rawURL, login.Name() != "", Config{}.withDefaults())
+	return err
+}
+
+func newPrivateSource(rawURL string, hasLogin bool, c Config) (source, *network, error) {
+	u, err := url.Parse(withScheme(rawURL))
+	if err != nil {
+		return nil, nil, errors.New("the upstream is not a URL")
+	}
+
+	var control egress.DialCheck
+	switch {
+	case u.User != nil:
+		return nil, nil, errors.New("the upstream has a user or password in its URL: write them as user and password-file")
+	case hasLogin && u.Scheme == "file":
+		return nil, nil, errors.New("the upstream is a directory, which takes no credential: leave that out")
+	case hasLogin && u.Scheme == "http" && !isLoopbackHost(u.Hostname()):
+		return nil, nil, fmt.Errorf("the credential would go to http://%s unencrypted: use https", u.Host)
+	case u.Scheme == "http":
+		if err := refusePublicHost(u.Hostname()); err != nil {
+			return nil, nil, err
+		}
+		control = refusePublic
+	}
+
+	n := newNetwork(c, control)
+	src, err := newSource(u.String(), c, n)
+	if err != nil {
+		return nil, nil, fmt.Errorf("the upstream %w", err)
+	}
+	return src, n, nil
 }
 
 // open initializes p to fetch from src.

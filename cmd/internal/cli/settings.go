@@ -46,6 +46,12 @@ For private modules, it shows which entry overrides which, and warns of an entry
 				return err
 			}
 
+			if !node.Offline && !node.Cluster.NoUpstream {
+				if err := node.Private.CheckProxies(); err != nil {
+					return err
+				}
+			}
+
 			files := append(node.Files(), valueIfSet(cmd.Flags(), "config"))
 			for _, fileErr := range nodeAccount(cmd.Flags()).Unreadable(cmd.Context(), files...) {
 				fmt.Fprintln(cmd.ErrOrStderr(), "warning:", fileErr)

@@ -66,6 +66,25 @@ func TestConfigCheckStartsIsolatedNode(t *testing.T) {
 	}
 }
 
+func TestConfigCheckOfAnotherMachineChecksPrivateProxies(t *testing.T) {
+	for _, tt := range []struct {
+		settings string
+		code     int
+		want     string
+	}{
+		{"private: [{match: a.test, upstream: 'htps://x.test'}]", 2, "must be an https://"},
+		{"private: [{match: a.test, upstream: 'http://x.test', token-file: /absent}]", 2, "unencrypted"},
+		{"private: [{match: a.test/*, git: 'https://x.test/{path}', old-proxy: 'htps://x.test'}]", 2, "old-proxy"},
+
+		{"private: [{match: a.test, upstream: 'https://x.test', token-file: /absent}]", 0, "are valid"},
+		{"private: [{match: a.test, upstream: 'file:///absent'}]", 0, "are valid"},
+		{"private: [{match: a.test, upstream: 'htps://x.test'}]\noffline: true", 0, "are valid"},
+	} {
+		file := configFileWith(t, tt.settings+"\nupstream: https://up.test\n")
+		wantOutput(t, []string{"config", "check", file}, tt.code, tt.want)
+	}
+}
+
 func TestFailedCheckEndsWithAdviceOfChart(t *testing.T) {
 	t.Setenv("ADVICE_ON_FAILURE", "set skipUpgradeChecks")
 	file := configFileWith(t, "max-sise: 50GB")
