@@ -2,6 +2,7 @@ package login
 
 import (
 	"errors"
+	"os"
 	"strings"
 	"syscall"
 	"testing"
@@ -29,5 +30,21 @@ func TestFullDiskLeavesNetrcIntact(t *testing.T) {
 
 	if isIntact := mustRead(t, file) == before; !errors.Is(err, syscall.EFBIG) || !isIntact {
 		t.Errorf("setNetrc = %v, and the file is intact: %v; want EFBIG and true", err, isIntact)
+	}
+}
+
+func TestLoginUnderSudoKeepsTheOwners(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("needs root")
+	}
+
+	m, netrc := newNetrcLaptop(t)
+	s := new(State)
+	mustLogIn(t, m, s, &Login{URL: mirrorURL, Token: "mmt_old", Netrc: true})
+	inHome(t, "chown -R 1234 .")
+	mustLogIn(t, m, s, &Login{URL: mirrorURL, Token: "mmt_new", Netrc: true})
+
+	if got := inHome(t, "find "+netrc+" modmirror -user 0"); got != "" {
+		t.Errorf("root has taken over %s", got)
 	}
 }
