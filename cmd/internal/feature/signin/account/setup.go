@@ -27,13 +27,15 @@ func goEnv(s api.Setup, a layout.Address, quote func(string) string, ifUnset str
 }
 
 // The go command uses the first netrc entry for a host, and ignores everything after "default".
-// Both scripts below therefore put the new entry first, and remove the host's older entries, which
-// may span lines. They write the file in place, in case it is a symbolic link. The host and the
-// secret need no quoting. The sh script avoids "!", which an interactive shell may expand.
+// Both scripts below therefore put the new entry first, and remove the host's entries with an older
+// token, which may span lines. Any other password stays, because the user may have no other copy.
+// They write the file in place, in case it is a symbolic link. The host and the secret need no
+// quoting. The sh script avoids "!", which an interactive shell may expand.
 
 const shScript = `(umask 077; f="${NETRC:-$HOME/.netrc}"; touch "$f" && chmod 600 "$f" &&
-rest=$(awk '{old = $1 == "machine" && $2 == "HOST" && NF <= 6 ||
-  old && $1 ~ /^(login|password|account)$/ && NF <= 4} old == 0' "$f") &&
+rest=$(awk 'function keep() {if (index(e, "mmt_") == 0) printf "%s", e; e = ""}
+  e && $1 ~ /^(login|password|account)$/ && NF <= 4 {e = e $0 ORS; next} {keep()}
+  $1 == "machine" && $2 == "HOST" && NF <= 6 {e = $0 ORS; next} {print} END {keep()}' "$f") &&
 printf '%s\n' 'machine HOST login token password SECRET' "$rest" > "$f")
 `
 
@@ -41,7 +43,7 @@ const powerShellScript = `$f = "$HOME\_netrc"
 if (!(Test-Path $f) -and (Test-Path "$HOME\.netrc")) { $f = "$HOME\.netrc" }
 if ($env:NETRC) { $f = $env:NETRC }
 $rest = ''; if (Test-Path $f) { $rest = [IO.File]::ReadAllText($f) }
-$rest = $rest -replace '(?m)^[ \t]*machine\s+PATTERN(\s+(login|password|account)\s+\S+)+\s*', ''
+$rest = $rest -replace '(?m)^[ \t]*machine\s+PATTERN(\s+(login|account)\s+\S+)*\s+password\s+"?mmt_\S+(\s+(login|account)\s+\S+)*\s*', ''
 [IO.File]::WriteAllText($f, 'machine HOST login token password SECRET' + [char]10 + $rest)
 `
 

@@ -15,13 +15,15 @@ import (
 // The lines replace the mirror's entry, keep all others, and change nothing the second time.
 func TestShellLinesTwice(t *testing.T) {
 	t.Parallel()
-	const entry = "machine go.example.com:8443 login token password NEW\n"
+	const entry = "machine go.example.com:8443 login token password mmt_NEW\n"
 	const others = "# mine\nmachine go.example.com login a password b\nmachine git.example.com\n  login c\n  password d\ndefault login e password f\n"
+	const password = "machine go.example.com:8443\n login me\n password mine\n"
 	setup := api.Setup{GOSUMDB: "sum.example.com/it's+1234+Ab/c"}
-	lines := shSetup(setup, layout.Address{Scheme: "https", Host: "go.example.com:8443", Root: "/go"}, "NEW")
+	lines := shSetup(setup, layout.Address{Scheme: "https", Host: "go.example.com:8443", Root: "/go"}, "mmt_NEW")
 	for before, want := range map[string]string{
-		"": entry + "\n",
-		"machine go.example.com:8443\n login x\n password OLD\n" + others + "machine go.example.com:8443 login x password OLD": entry + others,
+		password + others + password: entry + password + others + password,
+		"":                           entry + "\n",
+		"machine go.example.com:8443\n login x\n password mmt_OLD\n" + others + "machine go.example.com:8443 login x password mmt_OLD": entry + others,
 	} {
 		home := t.TempDir()
 		netrc := filepath.Join(home, ".netrc")
