@@ -76,7 +76,7 @@ func (c *checker) addFailedRequest(check, flag string, err error) {
 	case answered && upstreamErr.Status == http.StatusProxyAuthRequired:
 		advice = "set the user and password of the proxy in HTTPS_PROXY"
 	case errors.Is(err, artifact.ErrPolicy):
-		advice = "check the credentials in " + flag + ", and whether the server allows this machine"
+		advice = "check the credentials in " + flag + " or its file, and whether the server allows this machine"
 	case errors.Is(err, artifact.ErrMalformed), artifact.IsAbsent(err):
 		advice = "check the URL in " + flag + "; a login page or another service may be responding"
 	case answered:
