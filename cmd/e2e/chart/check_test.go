@@ -199,6 +199,7 @@ func TestExtraContainersStartBeforeEachNode(t *testing.T) {
 	for name, pod := range map[string]core.PodSpec{
 		"node":  get[apps.StatefulSet](t, objects, "modmirror").Spec.Template.Spec,
 		"check": get[core.Pod](t, objects, checkPod).Spec,
+		"edge":  get[apps.Deployment](t, render(t, edges+values, nil), "modmirror").Spec.Template.Spec,
 	} {
 		first := pod.InitContainers[0]
 		if first.Name != "renew" || first.RestartPolicy == nil || *first.RestartPolicy != core.ContainerRestartPolicyAlways {

@@ -67,6 +67,9 @@ spec:
       whenUnsatisfiable: {{ ternary "DoNotSchedule" "ScheduleAnyway" .Values.spread.requireZones }}
       labelSelector:
         matchLabels: {{- include "modmirror.nodeLabels" . | nindent 10 }}
+  {{- if .Values.extraContainers }}
+  initContainers: {{ include "modmirror.sidecars" . }}
+  {{- end }}
   containers:
     - name: modmirror
       {{- include "modmirror.container" (dict "Values" $values) | nindent 6 }}
