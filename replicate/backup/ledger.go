@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"modmirror/mirror/artifact"
@@ -64,17 +66,24 @@ func (m *maker) copyLedger(ctx context.Context, w io.Writer, c *checkedCatalog) 
 // reportOutdatedNodes warns of the members whose newest rows the history lacks.
 func (m *maker) reportOutdatedNodes(ctx context.Context, coverage ledger.Coverage, c *checkedCatalog) error {
 	return c.Read(ctx, func(tx catalog.Tx) error {
-		nodes, err := tx.Peers()
-		for _, n := range nodes {
-			switch until := coverage.Copied[n.ID].Until; {
-			case !n.Member:
+		members, _ := tx.Members()
+		for _, server := range members.Servers {
+			id := string(server.ID)
+			node, _, err := tx.Peer(id)
+			if err != nil {
+				return err
+			}
+
+			name := cmp.Or(node.Name, id) // a new member may not have registered yet
+			switch until := coverage.Copied[id].Until; {
+			case slices.Contains(coverage.Nodes, id):
 			case until.IsZero():
-				m.warnOfLedger("the backup lacks the download history of node %s", n.Name)
+				m.warnOfLedger("the backup lacks the download history of node %s", name)
 			case coverage.Newest().Sub(until) > time.Minute:
-				m.warnOfLedger("the backup has the download history of node %s only up to %s", n.Name, formatMoment(until))
+				m.warnOfLedger("the backup has the download history of node %s only up to %s", name, formatMoment(until))
 			}
 		}
-		return err
+		return nil
 	})
 }
 

@@ -171,3 +171,31 @@ func TestUnreadableLedgerFailsNoBackup(t *testing.T) {
 		}
 	})
 }
+
+func TestBackupNamesMembersWhoseDownloadsItLacks(t *testing.T) {
+	t.Parallel()
+	v := vault{Memory: &buckettest.Memory{}, s: newStopped(t, 1, "package m\n", "package m\n")}
+	now := time.Now()
+
+	for _, tt := range []struct {
+		name  string
+		until time.Time // the end of the member's rows
+		want  string
+	}{
+		{name: "current rows", until: now.Add(-time.Second)},
+		{name: "outdated rows", until: now.Add(-time.Hour), want: "only up to"},
+		{name: "no rows", want: "lacks the download history of node"},
+	} {
+		rep, _ := v.backUpTo(t.TempDir(), func(s *Source) {
+			copied := map[string]ledger.Copied{s.node: {Until: tt.until}, "OTHER": {Until: now}}
+			s.Ledger = func(_ context.Context, w io.Writer) error {
+				return ledger.NewStreamWriter(w).End(ledger.Coverage{Copied: copied})
+			}
+		})
+
+		got := strings.Join(rep.LedgerWarnings, "\n")
+		if !strings.Contains(got, tt.want) || (got == "") != (tt.want == "") {
+			t.Errorf("%s: the warnings are %q, want %q", tt.name, got, tt.want)
+		}
+	}
+}
