@@ -15,13 +15,14 @@ import (
 )
 
 // Release 0.13.0 refuses a tar with an unknown file. So a tar has the download history in comments,
-// which every reader of tars skips: extended headers (POSIX.1-2001, pax) with one record each.
+// which readers of tars skip: extended headers (POSIX.1-2001, pax) with one record each.
 //
 //	NNN comment=BASE64
 //
 // Go reads extended headers of up to 1 MiB, so the stream is cut into pieces. Each file after the
 // catalog is preceded by one piece, and the manifest by all that remain. Package tar neither writes
-// nor returns several headers for one file, so this file handles their blocks.
+// nor returns several headers for one file, so this file handles their blocks. bsdtar refuses a long
+// run of them, which takes a large history and few files.
 
 const (
 	blockSize   = 512
