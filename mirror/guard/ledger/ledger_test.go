@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"reflect"
 	"runtime"
 	"slices"
 	"strconv"
@@ -329,4 +330,13 @@ func BenchmarkFlood(b *testing.B) {
 		}
 	}
 	b.ReportMetric(float64(liveHeap()-before)/1e6, "MB")
+}
+
+// The rows are most of a node's heap, and the allocator has no size between 6,912 and 8,192 bytes.
+func TestPageOfRowsFillsItsAllocation(t *testing.T) {
+	const allocation = 8 << 10
+	size := reflect.TypeFor[slot]().Size()
+	if want := allocation / size; pageSlots != want {
+		t.Errorf("a page has %d rows of %d bytes, want %d", pageSlots, size, want)
+	}
 }
