@@ -84,10 +84,10 @@ func (s ledgerSite) wantDownloads(n *simNode, want int64, warning string) ledger
 	return a
 }
 
-// roles returns the nodes of a cluster of three.
+// roles returns the leader and two other nodes.
 func (s ledgerSite) roles() (leader, second, third *simNode) {
 	leader = s.lead().node
-	return leader, s.nodes[(leader.number+1)%3], s.nodes[(leader.number+2)%3]
+	return leader, s.nodes[(leader.number+1)%len(s.nodes)], s.nodes[(leader.number+2)%len(s.nodes)]
 }
 
 func (s ledgerSite) remove(id string) (removed api.MemberRemoved) {
@@ -429,19 +429,24 @@ func TestLedgerOfBackupIsThereAtOnceWithAWarning(t *testing.T) {
 	})
 }
 
-func TestWantedWarnsOfARemovedNode(t *testing.T) {
-	withLedgerSite(t, 3, []string{"--offline"}, func(s ledgerSite) {
-		leader, leaving, _ := s.roles()
+func TestWantedWarnsOnlyOfANodeThatTookItsRequestsWithIt(t *testing.T) {
+	withLedgerSite(t, 5, []string{"--offline"}, func(s ledgerSite) {
+		leader, leaving, lost := s.roles()
 		wanted := api.LedgerQuery{Kind: string(ledger.Wanted)}
 		leaving.serving().ask(harness.ArtifactPath(s.lib, artifact.Zip))
-		if a := s.who(leader, wanted); len(a.Rows) != 1 || len(a.Warnings) > 0 {
-			s.t.Fatalf("before the removal, the result is %+v", a)
-		}
+		leaving.serving().ask(harness.ArtifactPath(s.lib, artifact.Zip))
 
 		s.remove(leaving.id())
 		leaving.fail(false)
-		if a := s.who(leader, wanted); len(a.Warnings) != 1 || !strings.Contains(a.Warnings[0], "a node was removed") {
-			s.t.Errorf("the warnings are %q, want one of the removed node", a.Warnings)
+		if a := s.who(lost, wanted); len(a.Rows) != 1 || a.Rows[0].Count != 2 || len(a.Warnings) > 0 {
+			s.t.Errorf("after the removal of a running node, the result is %+v, want its two requests", a)
+		}
+
+		id := lost.id()
+		lost.fail(true)
+		s.remove(id)
+		if a := s.who(leader, wanted); len(a.Warnings) != 1 || !strings.Contains(a.Warnings[0], "a node was lost") {
+			s.t.Errorf("the warnings are %q, want one of the lost node", a.Warnings)
 		}
 	})
 }

@@ -34,6 +34,7 @@ import (
 	"context"
 	"crypto/rand"
 	"log/slog"
+	"math"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -199,6 +200,14 @@ func (l *Ledger) Record(client string, m module.Version, refused string, at time
 	now := seconds(at)
 	once := usage{first: now, last: now, count: 1}
 	l.tableOf(refused).add(entry{client: client, subject: subject{mod: m, refusedBy: refused}, usage: once})
+	l.changed.Notify()
+}
+
+// Add counts the requests in a row of another ledger as if this one had recorded them.
+func (l *Ledger) Add(r Row) {
+	s := subject{mod: module.Version{Path: r.Module, Version: r.Version}, refusedBy: r.Refused}
+	u := usage{first: seconds(r.First), last: seconds(r.Last), count: uint32(min(max(r.Count, 1), math.MaxUint32))}
+	l.tableOf(r.Refused).add(entry{client: r.Client, subject: s, usage: u})
 	l.changed.Notify()
 }
 
