@@ -194,6 +194,34 @@ func TestLedgerOfDarkZoneIsReadFromItsCopy(t *testing.T) {
 	})
 }
 
+func TestLedgerCopyThatKeepsFailingIsAProblem(t *testing.T) {
+	withLedgerSite(t, 3, nil, func(s ledgerSite) {
+		n := s.nodes[0]
+		isReported := func() bool {
+			return strings.Contains(strings.Join(n.serving().problems(), "\n"), "cannot copy the download history")
+		}
+		time.Sleep(time.Minute)
+		dir := filepath.Join(n.data, "ledger", "copies")
+		s.site.must(os.RemoveAll(dir))
+		s.site.must(os.WriteFile(dir, nil, 0o600))
+
+		time.Sleep(9 * time.Minute)
+		if isReported() {
+			s.t.Error("it is a problem after nine minutes")
+		}
+		time.Sleep(2 * time.Minute)
+		if !isReported() {
+			s.t.Error("it is no problem after eleven minutes")
+		}
+
+		s.site.must(os.Remove(dir))
+		time.Sleep(time.Minute)
+		if isReported() || len(copiesOn(n)) != 2 {
+			s.t.Errorf("after the repair, the copies are %q, and the problems %q", copiesOn(n), n.serving().problems())
+		}
+	})
+}
+
 func TestLedgerGivesNoAllClearForTheLastSecondsOfANode(t *testing.T) {
 	withLedgerSite(t, 3, nil, func(s ledgerSite) {
 		leader, lost, other := s.roles()
