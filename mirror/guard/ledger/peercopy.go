@@ -325,7 +325,7 @@ func (c *Copy) StandIn(ctx context.Context) (_ *Ledger, until time.Time, _ error
 	c.mu.Unlock()
 
 	if !task.Await(ctx, s.loaded) {
-		return nil, until, errors.New("its copy is still being read")
+		return nil, until, errors.New("its copy is still being read, so try again in a minute")
 	}
 	return s.ledger, s.until, s.err
 }
