@@ -194,6 +194,24 @@ func TestLedgerOfDarkZoneIsReadFromItsCopy(t *testing.T) {
 	})
 }
 
+func TestLedgerNamesTheGapOfAPartitionedNodeThatIsDestroyed(t *testing.T) {
+	withLedgerSite(t, 3, nil, func(s ledgerSite) {
+		leader, dark, _ := s.roles()
+		s.download(dark, s.lib)
+		time.Sleep(time.Minute)
+		s.isolate(dark)
+		s.download(dark, s.lib)
+		time.Sleep(2 * time.Minute)
+
+		id := dark.id()
+		dark.fail(true)
+		s.remove(id)
+		if a := s.wantDownloads(leader, 1, ""); !strings.Contains(strings.Join(a.Notes, ""), "later clients may be missing") {
+			s.t.Errorf("the notes are %q, want one of the missing clients", a.Notes)
+		}
+	})
+}
+
 func TestLedgerCopyThatKeepsFailingIsAProblem(t *testing.T) {
 	withLedgerSite(t, 3, nil, func(s ledgerSite) {
 		n := s.nodes[0]
