@@ -28,6 +28,10 @@ type Request struct {
 	Size   int64     // the length of Body; may be 0 if unknown or if Body is a *bytes.Reader
 	Bulk   bool      // for large bodies: use http/1.1 and a separate pool
 
+	// Periodic gives a bulk request that a timer repeats a pool of its own. net/http repeats a request
+	// that stalls on a reused connection. With a steady supply of those, a transfer would never fail.
+	Periodic bool
+
 	// Progress, if not nil, is told how far the transfer is that the node's handler waits for.
 	Progress func(stall.Progress)
 
@@ -138,6 +142,9 @@ func (l *Link) roundTrip(ctx context.Context, q Request) (*http.Response, error)
 	transport, connKind := l.control, kindControl
 	if q.Bulk {
 		transport, connKind = l.bulk, kindBlobs
+	}
+	if q.Bulk && q.Periodic {
+		transport = l.periodic
 	}
 	resp, err := transport.RoundTrip(r)
 	if err != nil {

@@ -87,21 +87,24 @@ func (l *Link) explainDialError(err error, addr string) error {
 	return dialRefusal(err, addr, leaf, l.config.now())
 }
 
-func (l *Link) newTransports() (control, bulk *egress.Transport) {
-	control = egress.NewTransport(egress.Options{Direct: true})
+func (l *Link) newControlTransport() *egress.Transport {
+	control := egress.NewTransport(egress.Options{Direct: true})
 	control.Protocols.SetHTTP1(false)
 	control.DialTLSContext = l.dialFunc(protoH2, noStallTimeout)
 	control.HTTP2.WriteByteTimeout = stallTimeout
 	control.MaxConnsPerHost = 2 // without a limit, each request of a burst would start its own handshake
 	control.DisableCompression = true
+	return control
+}
 
-	bulk = egress.NewTransport(egress.Options{Direct: true, HTTP1: true, IdleConns: maxBulkConns})
+func (l *Link) newBulkTransport() *egress.Transport {
+	bulk := egress.NewTransport(egress.Options{Direct: true, HTTP1: true, IdleConns: maxBulkConns})
 	bulk.DialTLSContext = l.dialFunc(protoHTTP, stallTimeout)
 	bulk.MaxConnsPerHost = maxBulkConns
 	bulk.IdleConnTimeout = idleTimeout - 10*time.Second // before the other node closes the connection
 	bulk.DisableCompression = true
 	bulk.WriteBufferSize, bulk.ReadBufferSize = 64<<10, 64<<10
-	return control, bulk
+	return bulk
 }
 
 // dialFunc adapts [Link.dialTLS] for use as [http.Transport.DialTLSContext].
