@@ -21,6 +21,7 @@ import (
 
 	"modmirror/cmd/internal/config"
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/fairshare"
 	"modmirror/mirror/mirrortest/memnet"
 	"modmirror/replicate"
 	"modmirror/replicate/peer"
@@ -354,11 +355,13 @@ func (a answer) reason() string {
 func (l *simLife) ask(path string, header ...string) (a answer, ok bool) {
 	ctx, cancel := context.WithTimeout(l.ctx, 2*time.Minute)
 	defer cancel()
+	const client = "198.51.100.7"
+	ctx = fairshare.For(ctx, client) // as the port does for a connection
 	r, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+l.node.ip+path, nil)
 	if err != nil {
 		panic(err)
 	}
-	r.RemoteAddr = "198.51.100.7:4000"
+	r.RemoteAddr = client + ":4000"
 	r.RequestURI = path
 	if token := l.node.sim.rules.reader.Load(); token != nil && strings.Contains(path, simSecret) {
 		r.Header.Set("Authorization", "Bearer "+*token)
