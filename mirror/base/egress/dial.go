@@ -2,6 +2,7 @@ package egress
 
 import (
 	"context"
+	"errors"
 	"net"
 	"syscall"
 	"time"
@@ -42,4 +43,18 @@ func NewDialer(check DialCheck) *net.Dialer {
 		return setUserTimeout(c, deadAfter)
 	}
 	return &net.Dialer{Timeout: dialTimeout, KeepAliveConfig: KeepAlive(), ControlContext: control}
+}
+
+// setKernelTimeouts turns the keep-alives and the user timeout of [NewDialer] on or off.
+func setKernelTimeouts(conn *net.TCPConn, isOn bool) error {
+	raw, err := conn.SyscallConn()
+	if err != nil {
+		return err
+	}
+
+	var timeout time.Duration
+	if isOn {
+		timeout = deadAfter
+	}
+	return errors.Join(conn.SetKeepAlive(isOn), setUserTimeout(raw, timeout))
 }

@@ -5,7 +5,8 @@
 //
 // A firewall, NAT or VPN that fails over forgets its connections, and drops their packets silently.
 // TCP keep-alives, the TCP user timeout and HTTP/2 pings each close such a connection after 10
-// seconds. A host that is only slow to respond still answers all three.
+// seconds. A host that is only slow to respond still answers all three. [WithLargeResponse] lifts
+// these limits for a response that cannot be resumed.
 //
 // # HTTP proxies
 //

@@ -2,7 +2,6 @@ package egress
 
 import (
 	"context"
-	"io"
 	"maps"
 	"net/http"
 	"net/http/httptrace"
@@ -11,12 +10,8 @@ import (
 	"time"
 )
 
-const (
-	// keepOpenFor is how long after its last response a host gets a new connection at each renewal.
-	keepOpenFor = 10 * time.Minute
-	// largeResponse is the size from which a response gets its HTTP/2 connection to itself.
-	largeResponse = 128 << 10
-)
+// keepOpenFor is how long after its last response a host gets a new connection at each renewal.
+const keepOpenFor = 10 * time.Minute
 
 // renewal implements [Options.MaxAge]. Like [failover], it replaces the whole pool, and running
 // requests finish on the old one. It opens the new connections at once, so that no request waits for
@@ -57,16 +52,12 @@ func (r *renewal) forgetHosts() {
 	clear(r.respondedAt)
 }
 
-// observe records a response that has arrived through pool.
-func (r *renewal) observe(pool *http.Transport, req *http.Request, resp *http.Response) {
+// observe records that a request has got a response.
+func (r *renewal) observe(req *http.Request) {
 	r.mu.Lock()
 	r.respondedAt[Origin(req.URL)] = time.Now()
 	r.mu.Unlock()
 	r.start() // the timer may have fired while the request was running
-
-	if resp.ProtoMajor == 2 && req.Context().Value(largeResponseKey{}) != nil {
-		resp.Body = &measuredBody{ReadCloser: resp.Body, onLarge: sync.OnceFunc(func() { r.replace(pool) })}
-	}
 }
 
 // replace retires a pool, unless it has been retired already.
@@ -115,29 +106,4 @@ func beginConnecting(pool *http.Transport, origin string) {
 	if resp, err := pool.RoundTrip(req); err == nil {
 		resp.Body.Close()
 	}
-}
-
-type largeResponseKey struct{}
-
-// WithLargeResponse returns a context for requests whose response may be large. On a slow link, such
-// a response delays all others on its HTTP/2 connection. So after 128 KiB, a [Transport] with
-// [Options.MaxAge] sends new requests through another connection.
-func WithLargeResponse(ctx context.Context) context.Context {
-	return context.WithValue(ctx, largeResponseKey{}, true)
-}
-
-// measuredBody calls onLarge after each read beyond largeResponse.
-type measuredBody struct {
-	io.ReadCloser
-	size    int64
-	onLarge func()
-}
-
-func (b *measuredBody) Read(p []byte) (int, error) {
-	n, err := b.ReadCloser.Read(p)
-	b.size += int64(n)
-	if b.size > largeResponse {
-		b.onLarge()
-	}
-	return n, err
 }

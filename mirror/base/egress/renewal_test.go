@@ -73,6 +73,7 @@ type countingHost struct {
 	*httptest.Server
 	transport             *Transport
 	connections, requests atomic.Int32
+	closed                atomic.Int32 // connections
 }
 
 func newCountingHost(t *testing.T, hasHTTP2 bool) *countingHost {
@@ -81,13 +82,16 @@ func newCountingHost(t *testing.T, hasHTTP2 bool) *countingHost {
 		h.requests.Add(1)
 		w.Header().Set("Client", r.RemoteAddr)
 		if r.URL.Path == "/large" {
-			_, _ = w.Write(make([]byte, 8*largeResponse))
+			_, _ = w.Write(make([]byte, 8<<20)) // more than the client buffers
 		}
 	}))
 	h.EnableHTTP2 = hasHTTP2
 	h.Config.ConnState = func(_ net.Conn, state http.ConnState) {
-		if state == http.StateNew {
+		switch state {
+		case http.StateNew:
 			h.connections.Add(1)
+		case http.StateClosed:
+			h.closed.Add(1)
 		}
 	}
 	h.StartTLS()
@@ -95,6 +99,7 @@ func newCountingHost(t *testing.T, hasHTTP2 bool) *countingHost {
 
 	trust := h.Client().Transport.(*http.Transport).TLSClientConfig
 	h.transport = NewTransport(Options{TLS: trust.Clone(), MaxAge: time.Hour})
+	h.transport.IdleConnTimeout = time.Hour
 	t.Cleanup(h.transport.CloseIdleConnections)
 	return h
 }
@@ -157,4 +162,8 @@ func TestLargeResponseGetsItsConnectionToItself(t *testing.T) {
 	if n, err := io.Copy(io.Discard, large.Body); err != nil {
 		t.Errorf("the rest of the response ended with %v after %d bytes", err, n)
 	}
+
+	before := h.closed.Load()
+	large.Body.Close()
+	poll.WaitFor(t, "the end of its connection", func() bool { return h.closed.Load() > before })
 }

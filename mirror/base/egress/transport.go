@@ -65,6 +65,7 @@ func NewTransport(o Options) *Transport {
 	transport := &Transport{Transport: t, failover: f, isDirect: o.Direct}
 	if o.MaxAge > 0 {
 		transport.renewal = newRenewal(o.MaxAge, f)
+		transport.watchConnections()
 	}
 	return transport
 }
@@ -124,6 +125,9 @@ func (t *Transport) RoundTrip(req *http.Request) (*http.Response, error) {
 	trace := &httptrace.ClientTrace{GotConn: func(info httptrace.GotConnInfo) {
 		conn.Store(&info.Conn)
 		isPooledHTTP1.Store(info.Reused && !isHTTP2(info.Conn))
+		if watched := watchedConnOf(info.Conn); watched != nil && isHTTP2(info.Conn) {
+			watched.notePinged()
+		}
 	}}
 	distrustPool := func() {
 		if isPooledHTTP1.Load() {
@@ -139,13 +143,24 @@ func (t *Transport) RoundTrip(req *http.Request) (*http.Response, error) {
 	if err != nil && time.Since(began) >= slowFailure {
 		distrustPool()
 	}
-	if c := conn.Load(); c != nil && err == nil && !t.isDirect && asksForRetry(resp) {
-		t.failover.leave(pool, (*c).RemoteAddr().String())
+	if err != nil {
+		return nil, err
 	}
-	if err == nil && t.renewal != nil {
-		t.renewal.observe(pool, req, resp)
+
+	var used net.Conn
+	if c := conn.Load(); c != nil {
+		used = *c
 	}
-	return resp, err
+	if used != nil && !t.isDirect && asksForRetry(resp) {
+		t.failover.leave(pool, used.RemoteAddr().String())
+	}
+	if t.renewal != nil {
+		t.renewal.observe(req)
+	}
+	if watched := watchedConnOf(used); watched != nil && req.Context().Value(largeResponseKey{}) != nil {
+		t.protect(resp, pool, watched)
+	}
+	return resp, nil
 }
 
 func isHTTP2(c net.Conn) bool {
