@@ -1,13 +1,21 @@
 package upstream
 
 import (
+	"context"
+	"net"
 	"net/http"
 	"net/http/httptest"
+	"net/url"
 	"os"
 	"os/exec"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/egress"
+	"modmirror/mirror/mirrortest/memnet"
 	"modmirror/mirror/upstream/git"
 )
 
@@ -65,4 +73,47 @@ func TestPlainHTTPNeedsConsent(t *testing.T) {
 			t.Errorf("plain-http: %v: %v", plain, err)
 		}
 	}
+}
+
+func TestBusyConnectionToAGitHostIsReplacedEachMinute(t *testing.T) {
+	clones, err := git.Open(git.Config{Dir: t.TempDir(), Env: []string{"PATH=" + os.Getenv("PATH")}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer clones.Close()
+
+	synctest.Test(t, func(t *testing.T) {
+		network := memnet.New(memnet.Config{})
+		l, err := network.Host("127.0.0.1").Listen("127.0.0.1:80")
+		if err != nil {
+			t.Fatal(err)
+		}
+		host := &http.Server{Handler: http.NotFoundHandler()}
+		go host.Serve(l)
+		defer host.Close()
+
+		p, err := OpenGit(Repositories{Match: "corp.example/*", URL: "http://127.0.0.1/{path}"}, clones, Config{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer p.Discard()
+		var dials atomic.Int32
+		p.network.standard.(*egress.Transport).DialContext = func(ctx context.Context, _, addr string) (net.Conn, error) {
+			dials.Add(1)
+			return network.Host("client").Dial(ctx, addr)
+		}
+
+		client := &http.Client{Transport: p.git.Transport(t.Context(), &url.URL{Scheme: "http", Host: "127.0.0.1"})}
+		for range 3 { // after 0, 35 and 70 seconds
+			resp, err := client.Head("http://127.0.0.1/")
+			if err != nil {
+				t.Fatal(err)
+			}
+			resp.Body.Close()
+			time.Sleep(35 * time.Second)
+		}
+		if got := dials.Load(); got != 2 {
+			t.Errorf("%d connections, want 2", got)
+		}
+	})
 }
