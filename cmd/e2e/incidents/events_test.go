@@ -286,7 +286,7 @@ func (r restore) play(w *world) {
 	backup := []string{"backup", source}
 	flags := []string{"--replace", "--sumdb", w.DB.Key()}
 	if r.isEncrypted {
-		key, err := age.GenerateX25519Identity()
+		key, err := age.GenerateHybridIdentity()
 		w.must(err)
 		backup = append(backup, "--recipient", key.Recipient().String())
 		w.Write("key.txt", key.String()+"\n")
