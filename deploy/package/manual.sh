@@ -6,7 +6,7 @@ doc=$1
 mkdir -p "$doc/deploy/package" "$doc/replicate"
 cp -R docs LICENSE "$doc/"
 rm -r "$doc/docs/contributing"
-cp -R deploy/balancer deploy/grafana deploy/helm deploy/kubernetes deploy/prometheus deploy/systemd "$doc/deploy/"
+cp -R deploy/ansible deploy/balancer deploy/grafana deploy/helm deploy/kubernetes deploy/prometheus deploy/systemd "$doc/deploy/"
 cp deploy/Dockerfile deploy/docker-compose.yml deploy/production.yaml "$doc/deploy/"
 cp deploy/package/composefiles.sh "$doc/deploy/package/"
 

@@ -96,17 +96,17 @@ func TestSystemdStartsWhatInstallAccepts(t *testing.T) {
 	a.waitFor("curl -sS http://localhost:3000/readyz", "^ready")
 }
 
-// The manual's playbook adds a machine to a mirror, and then rotates its secrets.
+// The playbook in deploy/ansible adds a machine to a mirror, and then rotates its secrets.
 func TestSystemdAnsible(t *testing.T) {
 	t.Parallel()
 	c := newCompany(t)
 	a, b := c.machines["a"], c.machines["b"]
 	a.run("dpkg -i modmirror_*.deb; echo expired > git-token; " + initThreeNodes + "; " + install)
 
-	const play = "LC_ALL=C.UTF-8 ANSIBLE_PIPELINING=1 ansible-playbook -u root -i hosts --vault-password-file vault play.yaml"
+	const play = "LC_ALL=C.UTF-8 ANSIBLE_PIPELINING=1 ansible-playbook -u root -i hosts --vault-password-file vault playbook.yaml"
 	a.run(`cp modmirror_*.deb modmirror.deb; printf '[modmirror]\nb.example.com zone=dc2 node_role=replica' > hosts; echo password > vault
 		LC_ALL=C.UTF-8 ansible-vault encrypt --vault-password-file vault modmirror-setup/*
-		cat > play.yaml <<'END'` + "\n" + c.step("Install with Ansible", 0) + "END")
+		cp deploy/ansible/playbook.yaml .`)
 	a.run(play, `Install the node.*\nchanged:`)
 
 	const check, process = "modmirror private check git.example.com/team/lib", "systemctl show -p MainPID modmirror"
