@@ -39,7 +39,7 @@ func endpointTables(t *testing.T, node *server.Node) string {
 		api.ReplaceSigningKey.Spec: " with `replace`",
 	}
 	objects := jsonObjects{}
-	var clientRows, internalRows []string
+	rows := map[api.Permission][]string{}
 
 	for _, route := range node.Routes() {
 		for i, e := range route.Endpoints() {
@@ -54,9 +54,9 @@ func endpointTables(t *testing.T, node *server.Node) string {
 			name, response := "`"+e.Method+" "+e.Path+"`"+conditions[e.Spec], objects.body(e.Response)
 			switch {
 			case e.Needs != api.ClusterToken:
-				clientRows = append(clientRows, tableRow(name, objects.request(e.Spec), response))
+				rows[e.Needs] = append(rows[e.Needs], tableRow(name, objects.request(e.Spec), response))
 			case response != "bytes": // only the CLI can send the request, and it prints the JSON
-				internalRows = append(internalRows, tableRow(name, response))
+				rows[e.Needs] = append(rows[e.Needs], tableRow(name, response))
 			}
 		}
 	}
@@ -67,8 +67,16 @@ func endpointTables(t *testing.T, node *server.Node) string {
 		})
 		return tableHead(titles...) + strings.Join(slices.Compact(rows), "")
 	}
-	text := "## Endpoints of the client port\n\n" + table(clientRows, "Endpoint", "Request", "Response") +
-		"\n## Endpoints of the internal port\n\n" + table(internalRows, "Endpoint", "Response") +
+
+	text := "## Endpoints of the client port\n"
+	for _, needs := range slices.Sorted(maps.Keys(rows)) {
+		if needs != api.ClusterToken {
+			text += "\n### Endpoints that need " + permissionWords[needs] + "\n\n" +
+				table(rows[needs], "Endpoint", "Request", "Response")
+		}
+	}
+
+	text += "\n## Endpoints of the internal port\n\n" + table(rows[api.ClusterToken], "Endpoint", "Response") +
 		"\n## Objects\n\n" + tableHead("Object", "Fields")
 	for _, name := range slices.Sorted(maps.Keys(objects)) {
 		text += tableRow(name, objects[name])

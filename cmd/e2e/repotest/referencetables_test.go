@@ -134,11 +134,11 @@ func settingTables(t *testing.T, notes referenceNotes) (tables string) {
 }
 
 // routeCells returns the function that begins a row about some routes of the client port: their
-// patterns, and the credential that they need.
+// patterns, and the credential that they need. The operator API has a page of its own.
 func routeCells(t *testing.T, node *server.Node) func(...string) string {
 	needs := map[string]string{}
 	for _, route := range node.Routes() {
-		if route.Ports&server.ClientPort != 0 {
+		if route.Ports&server.ClientPort != 0 && len(route.Endpoints()) == 0 {
 			needs[route.Pattern] = permissionWords[api.Permission(reflect.ValueOf(route).FieldByName("right").Int())] // it is not exported
 		}
 	}

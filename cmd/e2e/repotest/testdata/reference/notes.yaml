@@ -9,7 +9,6 @@ defaults:
 
 # Sentences after the help text of a setting.
 settings:
-  data-dir: Only one process at a time can use it.
   upstream: >-
     `file:///dir` and `off` work, and `direct` [fetches from git](clients-and-balancers.md#public-modules-from-git). A URL may have a password.
     The node does not merge version lists: the first entry that has a module supplies its list.
@@ -17,7 +16,6 @@ settings:
   sumdb: The node reaches them through the upstream if the upstream proxies them, and otherwise directly. There is no `off`.
   private: See [the keys of an entry](reference-private.md#keys-of-an-entry).
   listen-cert: It also turns on HTTP/2.
-  path-prefix: Its first element must have no dot, which would look like a module path, and must not be one of the mirror's own [routes](#routes).
   program-dir: See [the CLI for developers](install.md#distribute-the-cli-to-developers).
   require-login: See [access](access.md).
   personal-token-max: It applies to new [tokens](access.md#personal-tokens-and-sessions).
@@ -41,16 +39,14 @@ settings:
     At least `64KiB`, or `0` for no limit. Transfers for a client or a commit are never slowed, but count toward the limit.
     Background copies always get at least a tenth of the limit.
     The upstream, backups, a scrub on request or after a loss, and the check before an eviction are exempt.
-  wan-schedule: Without a time zone, the node uses its local time. The windows must not overlap.
+  wan-schedule: Without a time zone, the node uses its local time.
   follow: See [followers](remote-sites.md#follow-another-mirror).
   follow-limit: At least `64KiB`, or `0` for no limit. Client requests are not slowed.
   edge: See [edges](remote-sites.md#run-an-edge).
-  edge-token-file: "`modmirror edge` calls it `--token-file`."
   offline-tokens: >-
     A revoked token can work for as long, and unknown tokens get 503. The edge needs the OIDC issuer only if a token is signed with a
     new key, or if its cached keys are a week old.
   low-disk: A percentage also applies to free inodes.
-  exit-on-disk-fault: A leader first transfers the leadership.
   scrub-every: See [the scrub](storage.md#scrub).
   max-size: >-
     See [the size limit](storage.md#limit-the-size). The limit does not count the bucket's `trash/`.
