@@ -1,6 +1,7 @@
 # .ci/stages makes compile-ahead in the background, for the stages in FOR. These recipes only fill caches, so a stage
 # may start before its recipe has ended. Each has the flags with which its stage compiles.
-compile-ahead: $(addprefix ahead/,$(FOR))
+# The image comes first: it mostly waits for downloads, which costs nothing while the first stages use all cores.
+compile-ahead: $(if $(filter systemd,$(FOR)),ahead/image) $(addprefix ahead/,$(FOR))
 
 ahead/%: ;
 
@@ -9,9 +10,6 @@ ahead/s3:
 
 ahead/clouds:
 	cd cmd/e2e/clouds/fakegcs && $(QUICK_BUILD) go build -o /dev/null $(FAKE_GCS_PACKAGE)
-
-ahead/chart:
-	cd cmd/e2e/chart && $(QUICK_BUILD) $(COMPILE) -test .
 
 ahead/slow ahead/incidents: ahead/last-release ;
 
@@ -23,6 +21,8 @@ ahead/faults:
 
 ahead/systemd: ahead/last-release
 	go run $(NFPM) --version
+
+ahead/image:
 	deploy/package/testimage.sh
 
 ahead/last-release:

@@ -17,7 +17,7 @@ record-data: linux ## after a release: have it write the stored data that later 
 	$(IN_MEMORY) $(GO_TEST) -tags long -timeout 20m -run 'OfRelease$$/$(LAST_RELEASE)' ./cmd/e2e -release.record
 
 release-check: linux ## before a release: the tests that are too slow for each commit
-	+@.ci/stages compare race sim restores differential wan failover memory fuzz mutants govulncheck clients collector platforms containers published kubernetes
+	+@.ci/stages compare race sim restores differential wan failover memory fuzz mutants govulncheck clients collector alerts chart platforms containers published kubernetes
 
 
 ##@ The parts of make release-check, which also runs all of failover
@@ -84,9 +84,16 @@ clients: linux ## run the manual's recipes with Gitea, Renovate, mise, Bazel, Hu
 	cmd/e2e/clients/install.sh '$(abspath $(CLIENTS))'
 	CLIENTS='$(abspath $(CLIENTS))' $(GO_TEST) -tags clients -timeout 20m ./cmd/e2e/clients
 
+# Only a change of deploy/ can break these two, so run them after such a change too.
+alerts: promtool ## test the Prometheus alert rules with promtool
+	PATH="$$PATH:$(CURDIR)/bin" $(GO_TEST) -tags alerts $(call only,$(call tests_in,$(call tagged,alerts,cmd/e2e/repotest))) ./cmd/e2e/repotest
+
+chart: linux promtool ## render the Helm chart, and check it against the Kubernetes types
+	cd cmd/e2e/chart && $(QUICK_BUILD) $(STATICCHECK) . && $(QUICK_BUILD) go test -count=1 -parallel 8 -timeout 15m .
+
 # The tests run bin/modmirror, so their module shares no dependency with the mirror.
 collector: build ## export traces to the receiver of the OpenTelemetry Collector
-	cd cmd/e2e/collector && go mod tidy -diff && $(QUICK_BUILD) go test -count=1 .
+	cd cmd/e2e/collector && go mod tidy -diff && $(QUICK_BUILD) $(STATICCHECK) . && $(QUICK_BUILD) go test -count=1 .
 
 PROGRAM = LDFLAGS='$(LDFLAGS)' deploy/package/program.sh
 
