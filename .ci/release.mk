@@ -112,6 +112,17 @@ published: linux ssh skopeo ## install from make release, build it a second time
 	$(MAKE) release DIST=bin/release ARCHS=$$(go env GOARCH)
 	$(WITH_IMAGE) $(GO_TEST) -tags published -timeout 60m ./cmd/e2e/release
 
+KUBERNETES = $(CURDIR)/bin/kubernetes
+KUBERNETES_TEST = KUBERNETES_TOOLS=$(KUBERNETES)/tools $(GO_TEST) -tags kubernetes -parallel 4 \
+	-exec '$(CURDIR)/cmd/e2e/kubernetes/cluster.sh run'
+
+kubernetes-files: linux build curl
+	cmd/e2e/kubernetes/install.sh $(KUBERNETES)/tools
+	cmd/e2e/kubernetes/pack.sh $(KUBERNETES)/current
+
+kubernetes-short: kubernetes-files ## mistaken upgrades, a recovery, a restore and edges on a real Kubernetes (as root, with micromamba)
+	$(KUBERNETES_TEST) -short -timeout 25m ./cmd/e2e/kubernetes
+
 kubernetes: kubernetes-files ssh ## all procedures of docs/kubernetes.md, an upgrade and lost workers on a real Kubernetes (as root, with micromamba)
 	cmd/e2e/kubernetes/pack.sh $(KUBERNETES)/$(LAST_RELEASE) $(LAST_RELEASE)
 	$(KUBERNETES_TEST) -timeout 90m ./cmd/e2e/kubernetes

@@ -1,7 +1,7 @@
 //go:build kubernetes
 
 // Package kubernetes tests the chart and the image of a release on a real Kubernetes, with the
-// commands of docs/kubernetes.md. Run "make kubernetes", or "make kubernetes-short" for CI's part.
+// commands of docs/kubernetes.md. Run "make kubernetes", or "make kubernetes-short" for a quick part.
 //
 // The test binary runs inside the cluster of cluster.sh. Each test has its own namespace. A test
 // that stops or drains a worker is not parallel, and so has the cluster to itself.
