@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"modmirror/cmd/e2e/harness"
+	"modmirror/cmd/internal/cli"
+	"modmirror/cmd/internal/config"
 )
 
 // nameInItem finds, for a file in testdata/release, the name by which the manual shows an item. The
@@ -48,7 +50,8 @@ func recordItems(t *testing.T, name string, have []string) {
 // comparableText gives a variable the spelling of its flag, which is all that the manual shows of it.
 func comparableText(text string) string { return strings.ReplaceAll(strings.ToLower(text), "_", "-") }
 
-// currentManual returns the pages for users, without those about earlier releases.
+// currentManual returns the pages for users, without those about earlier releases, and the flags
+// that the help of the commands shows.
 func currentManual(t *testing.T) string {
 	t.Helper()
 	files, err := filepath.Glob(harness.Path("docs", "*.md"))
@@ -61,6 +64,12 @@ func currentManual(t *testing.T) string {
 		if name := filepath.Base(file); name != "changelog.md" && !strings.HasPrefix(name, "upgrade") {
 			text.WriteString(harness.ReadFile(t, file))
 		}
+	}
+
+	root := cli.Root(config.Build{Version: "devel"})
+	root.InitDefaultCompletionCmd()
+	for _, cmd := range userCommands(root) {
+		text.WriteString(cmd.Flags().FlagUsages())
 	}
 	return text.String()
 }

@@ -39,8 +39,8 @@ func TestReferenceIsCurrent(t *testing.T) {
 
 // referenceNotes is notes.yaml: the facts that the texts in the code leave out.
 type referenceNotes struct {
-	Defaults, Settings, Metrics map[string]string
-	Zero, Histograms            []string
+	Defaults, Guides, Settings, Metrics map[string]string
+	Zero, Histograms                    []string
 }
 
 func referenceFuncs(t *testing.T) template.FuncMap {

@@ -133,7 +133,7 @@ func (o jsonObjects) value(t reflect.Type) string {
 	case reflect.Bool:
 		return "boolean"
 	case reflect.Slice, reflect.Array:
-		return "list of " + o.value(t.Elem())
+		return o.value(t.Elem()) + "[]"
 	case reflect.Map:
 		return "map of " + o.value(t.Elem())
 	case reflect.Struct:

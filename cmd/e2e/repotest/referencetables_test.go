@@ -28,16 +28,13 @@ import (
 func commandTables(root *cobra.Command) (tables string) {
 	root.InitDefaultCompletionCmd()
 	for _, group := range help.Groups(root) {
-		tables += "\n### " + group.Title + "\n\n" + tableHead("Command", "Purpose", "Flags")
+		tables += "\n### " + group.Title + "\n\n" + tableHead("Command", "Purpose")
 		for _, cmd := range group.Commands {
 			tables += commandRows(cmd)
 		}
 	}
 	return tables
 }
-
-// sharedFlags are those that the page explains once for all commands.
-var sharedFlags = []string{"config", "json", "server", "peer-ca", "peer-cert", "peer-key"}
 
 // commandRows returns the rows of cmd and of the commands below it.
 func commandRows(cmd *cobra.Command) (rows string) {
@@ -46,13 +43,12 @@ func commandRows(cmd *cobra.Command) (rows string) {
 		for _, sub := range cmd.Commands() {
 			shells = append(shells, sub.Name())
 		}
-		return tableRow("`"+cmd.CommandPath()+"`", "Generate the autocompletion script for a shell: "+codeList(shells)+".",
-			ownFlags(cmd.Commands()[0]))
+		return tableRow("`"+cmd.CommandPath()+"`", "Generate the autocompletion script for a shell: "+codeList(shells)+".")
 	}
 
 	if !cmd.HasSubCommands() || cmd.Runnable() && cmd.HasAvailableFlags() {
 		usage := cmd.Parent().CommandPath() + " " + strings.Replace(cmd.Use, " [flags]", "", 1)
-		rows = tableRow("`"+usage+"`", sentence(cmd.Short), ownFlags(cmd))
+		rows = tableRow("`"+usage+"`", sentence(cmd.Short))
 	}
 
 	for _, sub := range cmd.Commands() {
@@ -61,31 +57,6 @@ func commandRows(cmd *cobra.Command) (rows string) {
 		}
 	}
 	return rows
-}
-
-// ownFlags lists the flags of cmd that no other section of the page has.
-func ownFlags(cmd *cobra.Command) string {
-	settings := nodeFlags()
-	hasSettings := cmd.Flag("max-fetches") != nil
-	shared := sharedFlags
-	if cmd.Flag("server") != nil {
-		shared = append([]string{"data-dir", "token-file", "peer", "cluster-token-file"}, shared...)
-	}
-
-	var items []string
-	cmd.Flags().VisitAll(func(f *pflag.Flag) {
-		isSetting := hasSettings && settings.Lookup(f.Name) != nil
-		if !f.Hidden && !isSetting && !slices.Contains(shared, f.Name) && !strings.HasPrefix(f.Name, "bucket-") {
-			items = append(items, "`--"+f.Name+"`")
-		}
-	})
-
-	if hasSettings {
-		items = append(items, "the [settings](#settings)")
-	} else if cmd.Flag("bucket-endpoint") != nil {
-		items = append(items, "those for a [bucket](#bucket)")
-	}
-	return strings.Join(items, ", ")
 }
 
 // nodeFlags returns the settings of a node. They have no default upstream: the linker sets that.
@@ -101,9 +72,11 @@ var defaultInWords = regexp.MustCompile(` \(default:? (.*)\)$`)
 // settingTables returns a table for each group of settings.
 func settingTables(t *testing.T, notes referenceNotes) (tables string) {
 	fs := nodeFlags()
-	for _, name := range slices.AppendSeq(slices.Collect(maps.Keys(notes.Settings)), maps.Keys(notes.Defaults)) {
-		if f := fs.Lookup(name); f == nil || f.Hidden {
-			t.Errorf("%s/notes.yaml: there is no setting %s", referenceDir, name)
+	for _, byName := range []map[string]string{notes.Defaults, notes.Guides, notes.Settings} {
+		for name := range byName {
+			if f := fs.Lookup(name); f == nil || f.Hidden {
+				t.Errorf("%s/notes.yaml: there is no setting %s", referenceDir, name)
+			}
 		}
 	}
 
@@ -127,7 +100,12 @@ func settingTables(t *testing.T, notes referenceNotes) (tables string) {
 			if strings.Contains(value, "|") {
 				text = "One of " + codeList(strings.Split(value, "|")) + ". " + text
 			}
-			tables += tableRow("`--"+f.Name+"`", def, text+" "+notes.Settings[f.Name])
+
+			name := "`--" + f.Name + "`"
+			if guide := notes.Guides[f.Name]; guide != "" {
+				name = "[" + name + "](" + guide + ")"
+			}
+			tables += tableRow(name, def, text+" "+notes.Settings[f.Name])
 		}
 	}
 	return tables
@@ -206,7 +184,8 @@ func metricRow(name string, m harness.Metric, notes referenceNotes) string {
 // alertVariable matches the label or the value that Prometheus puts into a summary.
 var alertVariable = regexp.MustCompile(`\{\{ \$(?:labels\.)?(\w+)[^}]*\}\}`)
 
-// alertTables returns a table for each severity. A row has the alert's summary and its comment.
+// alertTables returns a table for each severity. A row has the first clause of the alert's summary,
+// and its comment. The other clauses are advice, which the runbook has too.
 func alertTables(t *testing.T) string {
 	var file struct{ Groups []struct{ Rules []yaml.Node } }
 	if err := yaml.Unmarshal([]byte(harness.ReadDeploy(t, "prometheus/modmirror.rules.yml")), &file); err != nil {
@@ -225,7 +204,7 @@ func alertTables(t *testing.T) string {
 			}
 
 			link := "[" + rule.Alert + "](" + strings.TrimPrefix(rule.Annotations["runbook_url"], "docs/") + ")"
-			summary := alertVariable.ReplaceAllString(rule.Annotations["summary"], "*$1*")
+			summary, _, _ := strings.Cut(alertVariable.ReplaceAllString(rule.Annotations["summary"], "*$1*"), ";")
 			comment := strings.NewReplacer("# ", "", "\n", " ").Replace(node.HeadComment)
 			rows[rule.Labels["severity"]] += tableRow(link, rule.For, sentence(summary)+" "+sentence(comment))
 		}

@@ -45,7 +45,7 @@ func TestSearch(t *testing.T) {
 func TestSearchFindsNames(t *testing.T) {
 	t.Parallel()
 	text := pageNamed("reference").text + pageNamed("reference-monitoring").text
-	rows := regexp.MustCompile("(?m)^\\| [`[](--[a-z-]+|modmirror_\\w+|Modmirror\\w+)(` \\||\\])").FindAllStringSubmatch(text, -1)
+	rows := regexp.MustCompile("(?m)^\\| [`[]+(--[a-z-]+|modmirror_\\w+|Modmirror\\w+)(` \\||`?\\])").FindAllStringSubmatch(text, -1)
 	if len(rows) < 300 {
 		t.Fatalf("the reference defines only %d names", len(rows))
 	}

@@ -7,6 +7,29 @@ defaults:
   bucket-endpoint: the cloud's server
   bucket-region: "`us-east-1`"
 
+# The part of the manual to which the name of a setting links.
+guides:
+  private: reference-private.md#keys-of-an-entry
+  program-dir: install.md#distribute-the-cli-to-developers
+  require-login: access.md
+  webhook-secret-file: private-modules.md#webhook-for-tags
+  oidc: access.md#oidc
+  trusted-proxies: clients-and-balancers.md#behind-a-balancer
+  follow: remote-sites.md#follow-another-mirror
+  edge: remote-sites.md#run-an-edge
+  scrub-every: storage.md#scrub
+  max-size: storage.md#limit-the-size
+  uncompressed-size: clients-and-balancers.md#faster-downloads
+  bucket: storage.md#add-a-bucket
+  own-sumdb-bucket: checksum-database.md#survive-a-restore
+  bucket-read-only: backup-and-recovery.md#who-writes-to-a-prefix
+  bucket-access-key-file: storage.md#credentials-and-permissions
+  refusals-to: policy.md#send-refusals-elsewhere
+  no-malware-blocks: policy.md#malware
+  access-log: monitoring.md#access-log
+  otlp-endpoint: monitoring.md#tracing-and-telemetry
+  retry-for: reference.md#retries-and-timeouts
+
 # Sentences after the help text of a setting.
 settings:
   upstream: >-
@@ -14,16 +37,11 @@ settings:
     The node does not merge version lists: the first entry that has a module supplies its list.
   upstream-login-host: A URL of `--follow` or `--sumdb` with the same host and port gets the credential too, unless it has a password.
   sumdb: The node reaches them through the upstream if the upstream proxies them, and otherwise directly. There is no `off`.
-  private: See [the keys of an entry](reference-private.md#keys-of-an-entry).
   listen-cert: It also turns on HTTP/2.
-  program-dir: See [the CLI for developers](install.md#distribute-the-cli-to-developers).
-  require-login: See [access](access.md).
   personal-token-max: It applies to new [tokens](access.md#personal-tokens-and-sessions).
   webhook-secret-file: >-
-    See [the webhook](private-modules.md#webhook-for-tags). For a rotation, the file can hold several secrets, one on each line. GitLab's
+    For a rotation, the file can hold several secrets, one on each line. GitLab's
     signing token (`whsec_…`) works too.
-  oidc: See [OIDC](access.md#oidc).
-  trusted-proxies: See [load balancers](clients-and-balancers.md#behind-a-balancer).
   no-look-ahead: Metric names call [prefetch](how-it-works.md#prefetch) *look-ahead*.
   bootstrap-expect: With `0`, the node runs alone, or joins a cluster with `--join`.
   join: "`dns:` uses all addresses of the name."
@@ -40,45 +58,37 @@ settings:
     Background copies always get at least a tenth of the limit.
     The upstream, backups, a scrub on request or after a loss, and the check before an eviction are exempt.
   wan-schedule: Without a time zone, the node uses its local time.
-  follow: See [followers](remote-sites.md#follow-another-mirror).
   follow-limit: At least `64KiB`, or `0` for no limit. Client requests are not slowed.
-  edge: See [edges](remote-sites.md#run-an-edge).
   offline-tokens: >-
     A revoked token can work for as long, and unknown tokens get 503. The edge needs the OIDC issuer only if a token is signed with a
     new key, or if its cached keys are a week old.
   low-disk: A percentage also applies to free inodes.
-  scrub-every: See [the scrub](storage.md#scrub).
   max-size: >-
-    See [the size limit](storage.md#limit-the-size). The limit does not count the bucket's `trash/`.
-  uncompressed-size: See [faster downloads](clients-and-balancers.md#faster-downloads).
+    The limit does not count the bucket's `trash/`.
   bucket: >-
-    See [buckets](storage.md#add-a-bucket). Commands that take a bucket's address also have `--bucket-endpoint` and the flags below it.
+    Commands that take a bucket's address also have `--bucket-endpoint` and the flags below it.
   own-sumdb-bucket: >-
-    See [restores](checksum-database.md#survive-a-restore). The objects below `own/` name private
+    The objects below `own/` name private
     modules. If you turn it on later, lookups of new versions wait until all existing records are in the bucket.
     To turn it off, remove it from all nodes and restart them. Keep `--bucket` set, so
     that they can record the change in the bucket.
-  bucket-read-only: Signing refers to the private checksum database. See [which cluster writes to a bucket](backup-and-recovery.md#who-writes-to-a-prefix).
+  bucket-read-only: Signing refers to the private checksum database.
   bucket-endpoint: Without it, the node reads `AWS_ENDPOINT_URL_S3`, `AWS_ENDPOINT_URL`, or `endpoint_url` of the AWS profile; `STORAGE_EMULATOR_HOST` for Google; the connection string or `AZURE_STORAGE_SERVICE_ENDPOINT` for Azure.
   bucket-region: Without it, the node reads `AWS_REGION`, `AWS_DEFAULT_REGION`, or `region` of the profile.
   bucket-ca-file: Without the flag and the variable, the node reads `ca_bundle` of the profile.
   bucket-addressing: "`auto` is `host` for Amazon, Google and Alibaba."
-  bucket-access-key-file: See [credentials](storage.md#credentials-and-permissions).
   own-sumdb-key-file: It turns on [the database](checksum-database.md).
   own-sumdb-witness: Commas also separate [witnesses](checksum-database.md#witnesses). The URL may have a password.
   ledger-keep: For each row of the [ledger](policy.md#the-ledger), the time counts from its last request.
   refusals-to: >-
-    See [notifications](policy.md#send-refusals-elsewhere). `syslog://HOST` is UDP, which
+    `syslog://HOST` is UDP, which
     cannot show that an event was lost. `syslog+tls://` trusts the CAs of the system, and sends no client certificate.
   ledger-size: 64 MB hold about a million rows. A node needs as much again for each former node whose rows it takes over, up to nine, and for each unreachable node once a query reads its copy. On disk, the copy of a full ledger takes up to about 50 MB.
-  no-malware-blocks: See [malware](policy.md#malware).
   drain-timeout: A supervisor should wait for `--drain-delay` plus this timeout plus 5 s before it kills the node.
-  access-log: See [the access log](monitoring.md#access-log).
   otlp-endpoint: >-
     The node appends `/v1/traces`, if that is missing. After a 404, it tries the URL's own path.
     With `env`, it also reads `OTEL_EXPORTER_OTLP_HEADERS`, `_CERTIFICATE`, `_CLIENT_CERTIFICATE`, `_CLIENT_KEY`, `_COMPRESSION` and `_TIMEOUT`, and prefers the variables for `TRACES`.
     `OTEL_SDK_DISABLED=true` or `OTEL_TRACES_EXPORTER=none` then turns the export off.
-    See [traces](monitoring.md#tracing-and-telemetry).
   otlp-header-file: If the file becomes invalid, the node keeps the last valid headers.
   max-connections: The node uses at most 3/4 of what `ulimit -n` leaves after 256 files for its store.
   max-connections-per-client: >-
@@ -89,7 +99,7 @@ settings:
   cache-memory: >-
     It holds files of up to 64 KiB. Lists, `@latest` and queries have three more caches, each half as large and at most 32 MiB.
   retry-for: >-
-    See [what a client sees](reference.md#retries-and-timeouts). With `GOPROXY=a|b`, the `go` command turns to `b` only
+    With `GOPROXY=a|b`, the `go` command turns to `b` only
     after this wait. To fail over sooner, lower it.
   fetch-timeout: If the checksum database does not know the version yet, the node waits for up to 80% of this time. It starts anew while a git clone is arriving.
   audit-keep: >-
