@@ -13,9 +13,6 @@ ahead/clouds:
 
 ahead/slow ahead/incidents: ahead/last-release ;
 
-ahead/race-cluster:
-	CGO_ENABLED=1 $(COMPILE) -race -test $(CLUSTER_PACKAGES)
-
 ahead/faults:
 	$(COMPILE) -tags faults ./cmd/modmirror
 

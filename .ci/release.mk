@@ -17,17 +17,27 @@ record-data: linux ## after a release: have it write the stored data that later 
 	$(IN_MEMORY) $(GO_TEST) -tags long -timeout 20m -run 'OfRelease$$/$(LAST_RELEASE)' ./cmd/e2e -release.record
 
 release-check: linux ## before a release: the tests that are too slow for each commit
-	+@.ci/stages compare race sim restores differential wan failover memory fuzz mutants govulncheck clients collector alerts chart platforms containers published kubernetes
+	+@.ci/stages compare stored race sim restores differential wan failover memory fuzz mutants govulncheck clients collector alerts chart platforms containers published kubernetes
 
 
-##@ The parts of make release-check, which also runs all of failover
+##@ The parts of make release-check
 
 # Without a package in its arguments, go test prints the output of a test that passes.
 compare: promtool ## play the ordinary week with the last release, COMMIT or BINARY, and print the rows that differ from week.txt
 	PATH="$$PATH:$(CURDIR)/bin"; cd cmd/e2e/week && $(WEEK) $(WEEK_FLAGS) -week.compare -week.commit='$(or $(COMMIT),$(LAST_RELEASE))'
 
+stored: linux ## open the data of every release; make long opens only that of the oldest and the newest
+	$(IN_MEMORY) $(GO_TEST) -tags long -timeout 20m -run 'OfRelease$$' ./cmd/e2e -release.all
+
 memory: ## heavy loads must fit the memory that the manual asks for; MEMORY=tags runs one
 	$(MAKE) bench BENCH=memory
+
+RACE = $(IN_MEMORY) CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 go test -race -vet=off -parallel 3 -timeout 40m
+CLUSTER_PACKAGES = ./cmd/internal/server ./cmd/internal/server/membership ./mirror ./mirror/fetch/... ./mirror/guard \
+	./mirror/store/... ./replicate/... ./sumdb/...
+
+race-cluster: cc ## the part of race to run after a change of the cluster's code: its quick tests
+	$(RACE) -short $(CLUSTER_PACKAGES)
 
 # TestNoDeadCode runs none of the product's code, and go/types has a data race of its own (go.dev/issue/81122).
 race: cc ssh sshd curl ## run the targets test and long with the race detector
@@ -67,6 +77,10 @@ wan: linux ip ## nine nodes in three zones: zone outages, partitions and packet 
 
 wan/%:
 	$(GO_TEST) -tags wan -timeout 20m $(call only,$*) ./cmd/e2e/wan
+
+failover: linux ip balancers ## run builds during short failures and on half-broken networks (Linux, as root); SEED, KINDS and BUILDS select them
+	$(GO_TEST) -tags wan -v -timeout 75m ./cmd/e2e/failover \
+		-failover.seed=$(or $(SEED),1) -failover.kinds='$(KINDS)' -failover.builds=$(or $(BUILDS),1050)
 
 VULNDB = https://vuln.go.dev
 

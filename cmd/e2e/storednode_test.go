@@ -24,7 +24,7 @@ var storedNode = storedKind{
 // A single node of each release starts with this tree or is imported, and its backup can be restored.
 func TestNodeOfRelease(t *testing.T) {
 	t.Parallel()
-	storedNode.testAllReleases(t)
+	storedNode.testReleases(t)
 }
 
 func recordNode(s *storedSite) {
@@ -118,7 +118,7 @@ var storedCluster = storedKind{
 // Three stopped nodes of each release are upgraded together.
 func TestClusterOfRelease(t *testing.T) {
 	t.Parallel()
-	storedCluster.testAllReleases(t)
+	storedCluster.testReleases(t)
 }
 
 func recordCluster(s *storedSite) {

@@ -25,7 +25,7 @@ var storedTags = storedKind{
 // A node knows the facts that a release has stored, before and after its feature level rises.
 func TestTagsOfRelease(t *testing.T) {
 	t.Parallel()
-	storedTags.testAllReleases(t)
+	storedTags.testReleases(t)
 }
 
 const (
@@ -162,7 +162,7 @@ var storedTagInRules = storedKind{
 // tag must stay deleted when rules without its module replace them.
 func TestTagInRulesOfRelease(t *testing.T) {
 	t.Parallel()
-	storedTagInRules.testAllReleases(t)
+	storedTagInRules.testReleases(t)
 }
 
 func recordTagInRules(s *storedSite) {
