@@ -40,7 +40,7 @@ type Config struct {
 	NoProxy   string // patterns of the modules that must not be requested, as in GONOPROXY
 	Databases []sumdb.Spec
 	Witnesses []witness.Spec
-	Network   upstream.Config // Network.Git.Dir is set by Run
+	Network   upstream.Config // Run sets Git.Dir and Login
 
 	Bucket func() (*rest.Store, error) // opens the bucket; nil if none is configured
 
@@ -108,7 +108,8 @@ func (r Report) Print(w io.Writer) error {
 
 // checker runs the checks, and collects their findings.
 type checker struct {
-	Config
+	Config         // shared by all checks, so none may change it
+	loginErr error // why the upstream's credential could not be read
 
 	mu     sync.Mutex
 	report Report // guarded by mu
@@ -126,6 +127,8 @@ func Run(ctx context.Context, settings Config) Report {
 	settings.Network.Git.Dir = dir
 
 	c := &checker{Config: settings}
+	c.Network.Login, c.loginErr = c.Node.OpenUpstreamLogin(nil)
+
 	var wg sync.WaitGroup
 	all := []func(context.Context){
 		c.checkSources, c.checkCentre, c.checkOwnSumDB, c.checkIssuers,
