@@ -112,7 +112,7 @@ one: ## run some tests with make's cache: make one PKG=./mirror RUN=TestTampered
 # In a+b, both run at once: at least one of them mostly waits.
 STAGES = check test long week browser+signin s3+clouds slow faults systemd+incidents
 
-deep: linux ## all checks of CI, in about half an hour on two cores, or an hour with empty caches (Linux, as root); .ci/run also selects stages
+deep: linux ## all checks of CI, in 30 to 70 minutes on two cores (Linux, as root); .ci/run also selects stages
 	@.ci/prerequisites $(subst +, ,$(STAGES))
 	+@.ci/stages $(patsubst test,unprivileged,$(STAGES))
 
