@@ -17,7 +17,7 @@ record-data: linux ## after a release: have it write the stored data that later 
 	$(IN_MEMORY) $(GO_TEST) -tags long -timeout 20m -run 'OfRelease$$/$(LAST_RELEASE)' ./cmd/e2e -release.record
 
 release-check: linux ## before a release: the tests that are too slow for each commit
-	+@.ci/stages compare stored race sim restores differential wan failover memory fuzz mutants govulncheck clients collector alerts chart platforms containers published kubernetes
+	+@.ci/stages compare race sim restores differential wan failover memory fuzz mutants govulncheck clients collector alerts chart platforms containers published kubernetes
 
 
 ##@ The parts of make release-check
@@ -25,9 +25,6 @@ release-check: linux ## before a release: the tests that are too slow for each c
 # Without a package in its arguments, go test prints the output of a test that passes.
 compare: promtool ## play the ordinary week with the last release, COMMIT or BINARY, and print the rows that differ from week.txt
 	PATH="$$PATH:$(CURDIR)/bin"; cd cmd/e2e/week && $(WEEK) $(WEEK_FLAGS) -week.compare -week.commit='$(or $(COMMIT),$(LAST_RELEASE))'
-
-stored: linux ## open the data of every release; make long opens only that of the oldest and the newest
-	$(IN_MEMORY) $(GO_TEST) -tags long -timeout 20m -run 'OfRelease$$' ./cmd/e2e -release.all
 
 memory: ## heavy loads must fit the memory that the manual asks for; MEMORY=tags runs one
 	$(MAKE) bench BENCH=memory

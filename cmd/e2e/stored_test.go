@@ -31,10 +31,7 @@ import (
 // Each release has written its data once, and testdata/releases keeps that. The files
 // stored*_test.go have this tree open it. They need neither an old binary nor the git history.
 
-var (
-	recordReleases = flag.Bool("release.record", false, "have each release write the data that testdata/releases lacks")
-	allReleases    = flag.Bool("release.all", false, "open the data of all releases, not only of the oldest and the newest")
-)
+var recordReleases = flag.Bool("release.record", false, "have each release write the data that testdata/releases lacks")
 
 // The feature levels from which releases have a feature.
 const (
@@ -79,15 +76,13 @@ func (k storedKind) archive(r harness.PastRelease) string {
 	return harness.Path("cmd", "e2e", "testdata", "releases", r.Commit, k.name+".tar.zst")
 }
 
-// testReleases runs the checks on the data of the releases that have this kind. Without
-// -release.all, it takes the oldest, whose data needs the most migrations, and the newest.
-func (k storedKind) testReleases(t *testing.T) {
-	releases := slices.DeleteFunc(slices.Clone(harness.Releases), func(r harness.PastRelease) bool { return !k.existsIn(r) })
-	if !*allReleases && len(releases) > 2 {
-		releases = slices.Delete(releases, 1, len(releases)-1)
-	}
+// testAllReleases runs the checks on the data of each release that has this kind.
+func (k storedKind) testAllReleases(t *testing.T) {
+	for _, r := range harness.Releases {
+		if !k.existsIn(r) {
+			continue
+		}
 
-	for _, r := range releases {
 		t.Run(r.Version(), func(t *testing.T) {
 			t.Parallel()
 			archive := k.archive(r)

@@ -24,7 +24,7 @@ var storedBucket = storedKind{
 // The bucket of a release serves a restore by this tree, and a node of this tree goes on with it.
 func TestBucketOfRelease(t *testing.T) {
 	t.Parallel()
-	storedBucket.testReleases(t)
+	storedBucket.testAllReleases(t)
 }
 
 const objectsFile = "bucket.json"

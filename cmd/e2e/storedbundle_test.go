@@ -29,7 +29,7 @@ var storedBundles = storedKind{
 // rules, the next one, which is split and encrypted, and one with removals but no rules.
 func TestBundlesOfRelease(t *testing.T) {
 	t.Parallel()
-	storedBundles.testReleases(t)
+	storedBundles.testAllReleases(t)
 }
 
 func recordBundles(s *storedSite) {

@@ -29,7 +29,7 @@ var storedEdge = storedKind{
 // its tree head and its GOSUMDB while legacy records are replaced.
 func TestEdgeOfRelease(t *testing.T) {
 	t.Parallel()
-	storedEdge.testReleases(t)
+	storedEdge.testAllReleases(t)
 }
 
 // newCutOffice returns a branch office whose link leads nowhere yet. Its edge reads the file

@@ -21,7 +21,7 @@ var storedLicences = storedKind{
 // Release 0.4.0 took a REUSE note for the licence, and so recorded "unknown" for both modules.
 func TestLicencesOfRelease(t *testing.T) {
 	t.Parallel()
-	storedLicences.testReleases(t)
+	storedLicences.testAllReleases(t)
 }
 
 var (

@@ -32,7 +32,7 @@ var storedLogin = storedKind{
 // token, and logout revokes it and restores the settings.
 func TestLoginOfRelease(t *testing.T) {
 	t.Parallel()
-	storedLogin.testReleases(t)
+	storedLogin.testAllReleases(t)
 }
 
 // The files that a login writes, below the home directory.

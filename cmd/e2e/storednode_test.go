@@ -24,7 +24,7 @@ var storedNode = storedKind{
 // A single node of each release starts with this tree or is imported, and its backup can be restored.
 func TestNodeOfRelease(t *testing.T) {
 	t.Parallel()
-	storedNode.testReleases(t)
+	storedNode.testAllReleases(t)
 }
 
 func recordNode(s *storedSite) {
@@ -118,7 +118,7 @@ var storedCluster = storedKind{
 // Three stopped nodes of each release are upgraded together.
 func TestClusterOfRelease(t *testing.T) {
 	t.Parallel()
-	storedCluster.testReleases(t)
+	storedCluster.testAllReleases(t)
 }
 
 func recordCluster(s *storedSite) {

@@ -25,7 +25,7 @@ var storedTags = storedKind{
 // A node knows the facts that a release has stored, before and after its feature level rises.
 func TestTagsOfRelease(t *testing.T) {
 	t.Parallel()
-	storedTags.testReleases(t)
+	storedTags.testAllReleases(t)
 }
 
 const (
@@ -162,7 +162,7 @@ var storedTagInRules = storedKind{
 // tag must stay deleted when rules without its module replace them.
 func TestTagInRulesOfRelease(t *testing.T) {
 	t.Parallel()
-	storedTagInRules.testReleases(t)
+	storedTagInRules.testAllReleases(t)
 }
 
 func recordTagInRules(s *storedSite) {

@@ -185,7 +185,7 @@ func metricRow(name string, m harness.Metric, notes referenceNotes) string {
 var alertVariable = regexp.MustCompile(`\{\{ \$(?:labels\.)?(\w+)[^}]*\}\}`)
 
 // alertTables returns a table for each severity. A row has the first clause of the alert's summary,
-// and its comment. The other clauses are advice, which the runbook has too.
+// and its comment. The other clauses are effects and advice, which the alert itself shows.
 func alertTables(t *testing.T) string {
 	var file struct{ Groups []struct{ Rules []yaml.Node } }
 	if err := yaml.Unmarshal([]byte(harness.ReadDeploy(t, "prometheus/modmirror.rules.yml")), &file); err != nil {
