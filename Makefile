@@ -109,11 +109,11 @@ one: ## run some tests with make's cache: make one PKG=./mirror RUN=TestTampered
 	$(CACHED_TEST) -count=1 -tags '$(TAG)' -run '$(value RUN)' $(or $(PKG),$(error Name a package, as in PKG=./mirror)) $(TEST_FLAGS)
 
 # The stages of CI. Those that share the build of make test come first, so the others can be compiled meanwhile.
-# In a+b, both run at once: at least one of them mostly waits.
-STAGES = check test long week browser+signin s3+clouds slow faults systemd+incidents
+# In a+b, both run at once: at least one of them mostly waits. In a,b+c, c runs beside a and then beside b.
+STAGES = check test long week browser+signin s3+clouds slow,faults,systemd+long-server,incidents
 
 deep: linux ## all checks of CI, in 30 to 70 minutes on two cores (Linux, as root); .ci/run also selects stages
-	@.ci/prerequisites $(subst +, ,$(STAGES))
+	@.ci/prerequisites $$(echo $(STAGES) | tr +, '  ')
 	+@.ci/stages $(patsubst test,unprivileged,$(STAGES))
 
 ROUNDS = 3

@@ -13,9 +13,9 @@ import (
 	"modmirror/cmd/e2e/harness"
 )
 
-// fakeMake has five stages, and prints each one in place of running it.
+// fakeMake has six stages, and prints each one in place of running it.
 const fakeMake = `case $* in
-*list-stages) echo check test long+s3 slow ;;
+*list-stages) echo check test long,slow+s3,long-server ;;
 *last-release) echo 5844b85 ;;
 -*) ;;
 *) echo "made $1"; [ "$1" != "$FAILING" ] ;;
@@ -49,7 +49,7 @@ func runCI(t *testing.T, changed map[string]string, args string) (made []string,
 }
 
 func TestCIRunsTheSelectedStagesOrNone(t *testing.T) {
-	const all = "check unprivileged long s3 slow"
+	const all = "check unprivileged long slow s3 long-server"
 	user := map[string]string{"id": "echo 1000"}
 	failing := func(stage string) map[string]string {
 		return map[string]string{"make": "FAILING=" + stage + "\n" + fakeMake}
@@ -63,11 +63,12 @@ func TestCIRunsTheSelectedStagesOrNone(t *testing.T) {
 	}{
 		{name: "no arguments", made: all, says: "=== make s3: "},
 		{name: "named stages", args: "s3 check", made: "check s3"},
-		{name: "skipped stages", args: "--skip test s3", made: "check long slow"},
+		{name: "skipped stages", args: "--skip test s3", made: "check long slow long-server"},
+		{name: "a name that begins with another", args: "--skip long-server", made: "check unprivileged long slow s3"},
 		{name: "a misspelt stage", args: "--skip lnog", says: "no stage lnog", exitCode: 2},
 		{name: "no stage left", args: "s3 --skip s3", says: "no stage to run", exitCode: 2},
 		{name: "an ordinary user", machine: user, says: ".ci/run --skip long\n", exitCode: 1},
-		{name: "the advice for that user", machine: user, args: "--skip long", made: "check test s3 slow"},
+		{name: "the advice for that user", machine: user, args: "--skip long", made: "check test slow s3 long-server"},
 		{name: "a shallow clone", machine: map[string]string{"git": "false"}, says: "--unshallow", exitCode: 1},
 		{name: "a failed stage", machine: failing("check"), made: all, says: "FAILED", exitCode: 1},
 		{name: "a failed stage in the background", machine: failing("s3"), made: all, says: "FAILED", exitCode: 1},
