@@ -101,7 +101,15 @@ func TestNodeOfASetupDirectoryWarnsOfItsUnappliedPolicy(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p := m.serve("a", "--config", filepath.Join(dir, "modmirror.yaml"), "--peer-listen", address)
+
+	// If another node responded at the default port, this one would wait to join it.
+	settings := filepath.Join(dir, "modmirror.yaml")
+	text := strings.ReplaceAll(harness.ReadFile(t, settings), "127.0.0.1:3001", address)
+	if err := os.WriteFile(settings, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+
+	p := m.serve("a", "--config", settings, "--peer-listen", address)
 	poll.WaitWithin(t, time.Minute, "the warning", func() bool {
 		return strings.Contains(p.Output(), "modmirror policy apply "+file+" --keep-waivers")
 	}, p.Output)
