@@ -49,9 +49,10 @@ func TestClusterSharesListingsOfAMonorepo(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	// Refs expire after 5 s, and a busy machine can make one pause look like the end of the build.
+	// Refs expire after 5 s. On a busy machine, a request of the first wave can arrive after the first
+	// listing has begun, and one pause can look like the end of the build. Each costs a listing.
 	took := time.Since(begin)
-	got, limit := int(traffic.Listings.Load()), 2+int(took/(5*time.Second))
+	got, limit := int(traffic.Listings.Load()), 3+int(took/(5*time.Second))
 	t.Logf("%d listings in %v", got, took)
 	if got == 0 || got > limit {
 		t.Errorf("%d listings, want 1 to %d", got, limit)
