@@ -110,9 +110,9 @@ one: ## run some tests with make's cache: make one PKG=./mirror RUN=TestTampered
 
 # The stages of CI. Those that share the build of make test come first, so the others can be compiled meanwhile.
 # In a+b, both run at once: at least one of them mostly waits. In a,b+c, c runs beside a and then beside b.
-STAGES = check test long week browser+signin s3+clouds slow,faults,systemd+long-server,incidents
+STAGES = check test long week browser,clouds+signin,s3 slow,faults,systemd+long-server,incidents
 
-deep: linux ## all checks of CI, in 30 to 70 minutes on two cores (Linux, as root); .ci/run also selects stages
+deep: linux ## all checks of CI, in about 35 minutes on two cores, or 50 with empty caches (Linux, as root); .ci/run also selects stages
 	@.ci/prerequisites $$(echo $(STAGES) | tr +, '  ')
 	+@.ci/stages $(patsubst test,unprivileged,$(STAGES))
 
