@@ -37,7 +37,7 @@ race-cluster: cc ## the part of race to run after a change of the cluster's code
 	$(RACE) -short $(CLUSTER_PACKAGES)
 
 # TestNoDeadCode runs none of the product's code, and go/types has a data race of its own (go.dev/issue/81122).
-race: cc ssh sshd curl ## run the targets test and long with the race detector
+race: cc ssh sshd curl ## run the targets test, long and long-server with the race detector
 	$(RACE) -tags long -timeout 90m -skip '^TestNoDeadCode$$' ./...
 
 # CI runs the first seed of the simulation, and the first two of the differential test.
